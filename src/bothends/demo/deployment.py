@@ -54,14 +54,11 @@ def sweep(url: str) -> list[str]:
     import psycopg
 
     dropped = []
-    connection = open_store(url).connect(name="bothends demo")
-    try:
+    with contextlib.closing(open_store(url).connect(name="bothends demo")) as connection:
         for slot in _left(connection):
             with contextlib.suppress(psycopg.Error):  # no permission, or another process uses or drops it now
                 connection.execute(Sql("select pg_drop_replication_slot(:slot)", {"slot": slot}))
                 dropped.append(slot)
-    finally:
-        connection.close()
     return dropped
 
 
@@ -76,12 +73,8 @@ def _left(connection: Any) -> list[str]:
     idle = {slot for (slot,) in result.rows}
     if not idle:
         return []
-    present = {
-        name
-        for (name,) in connection.execute(
-            Sql("select application_name from pg_stat_activity where datname = current_database()")
-        ).rows
-    }
+    sessions = connection.execute(Sql("select application_name from pg_stat_activity where datname = current_database()"))
+    present = {name for (name,) in sessions.rows}
     schemas = connection.execute(
         Sql(f"select nspname::text from pg_namespace where nspname ~ :ours order by 1 limit {_SCHEMAS_MAX}", {"ours": _SCHEMA})
     )
@@ -194,11 +187,8 @@ class DemoDeployment:
 
     @contextlib.contextmanager
     def connected(self, service: str) -> Iterator[Connection]:
-        db = self.connect(service)
-        try:
+        with contextlib.closing(self.connect(service)) as db:
             yield db
-        finally:
-            db.close()
 
     def store(self, service: str) -> Store:
         if service not in self._stores:
@@ -233,13 +223,8 @@ class DemoDeployment:
 
     def _keep_messages(self, service: str) -> None:
         """Creates the replication slot, so that producers may start before the relays do."""
-        from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
-
-        connection = self.store(service).connect(name="bothends demo")
-        try:
+        with contextlib.closing(self.store(service).connect(name="bothends demo")) as connection:
             run(ReplicationSlotSteps(self.schema_of(service), messages=True).prepare(), connection)
-        finally:
-            connection.close()
 
     def sums(self) -> dict[str, DemoProductTotals]:
         """Reads the units from the inventory's database, and the revenue from that of analytics."""
@@ -291,10 +276,7 @@ class DemoDeployment:
         """
         from psycopg.errors import ObjectInUse
 
-        from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
-
-        connection = self.store(service).connect(name="bothends demo")
-        try:
+        with contextlib.closing(self.store(service).connect(name="bothends demo")) as connection:
             for messages in (False, True):
                 steps = ReplicationSlotSteps(self.schema_of(service), messages=messages)
                 slot = run(steps.name(), connection)
@@ -304,8 +286,6 @@ class DemoDeployment:
                         run(steps.drop(slot), connection)
                         break
                 run(steps.drop_publication(), connection)
-        finally:
-            connection.close()
 
     def close(self) -> None:
         if self._broker is not None:

@@ -75,10 +75,8 @@ def plan_faults(
         # Early for orders, since their outbox is only busy while orders are placed; that of payments is busy until the end.
         faults += [DemoPlannedFault(0.0, "forget", "orders"), DemoPlannedFault(_moment(rng) * 0.7, "forget", "payments")]
     if kind in ("outage", "all"):
-        faults += [
-            DemoPlannedFault(rng.uniform(0.15, 0.45), "broker outage"),
-            DemoPlannedFault(rng.uniform(0.5, 0.8), "database outage"),
-        ]
+        faults.append(DemoPlannedFault(rng.uniform(0.15, 0.45), "broker outage"))
+        faults.append(DemoPlannedFault(rng.uniform(0.5, 0.8), "database outage"))
     return sorted(faults, key=lambda fault: fault.at)
 
 
@@ -283,10 +281,8 @@ class DemoSqliteLockFault:
 
     def __init__(self, files: Sequence[Path], seconds: float | None = None) -> None:
         seconds = HOLD_S if seconds is None else seconds
-        self._process = subprocess.Popen(
-            [sys.executable, "-m", "bothends.demo.lockholder", str(seconds), *map(str, files)],
-            stdout=subprocess.DEVNULL,
-        )
+        command = [sys.executable, "-m", "bothends.demo.lockholder", str(seconds), *map(str, files)]
+        self._process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
 
     def ended(self) -> bool:
         return self._process.poll() is not None

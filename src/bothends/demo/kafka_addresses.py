@@ -48,11 +48,7 @@ class KafkaAddressRewriter:
                 continue
             (correlation,) = struct.unpack_from("!i", part.head, 4)
             api, version = self._asked.pop(correlation)
-            change = {
-                _METADATA: self._metadata,
-                _FIND_COORDINATOR: self._coordinator,
-                _API_VERSIONS: self._versions,
-            }[api]
+            change = {_METADATA: self._metadata, _FIND_COORDINATOR: self._coordinator, _API_VERSIONS: self._versions}[api]
             changed = change(part.body, version)
             parts.append(struct.pack("!ii", 4 + len(changed), correlation) + changed)
         return b"".join(parts)

@@ -6,19 +6,17 @@ python -m bothends.demo.lockholder SECONDS FILE [FILE...]        one file after 
 import sqlite3
 import sys
 import time
+from contextlib import closing
 
 _PATIENCE_S = 60.0
 
 
 def hold(path: str, seconds: float) -> None:
-    db = sqlite3.connect(path, isolation_level=None, timeout=_PATIENCE_S)
-    try:
+    with closing(sqlite3.connect(path, isolation_level=None, timeout=_PATIENCE_S)) as db:
         db.execute("begin immediate")
         print(path, flush=True)
         time.sleep(seconds)
         db.execute("rollback")
-    finally:
-        db.close()
 
 
 def main() -> None:

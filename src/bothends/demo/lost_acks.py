@@ -75,11 +75,10 @@ class DemoCrashBeforeAckFault:
         if (self._process is None or self._process.poll() is None) and time.monotonic() < self._until:
             return False
         self.close()
-        self.how = (
-            f"{self._consumer} lost {self.forgotten} settlements, and their leases run out"
-            if self.forgotten
-            else f"{self._consumer} had no acknowledgements to lose"
-        )
+        if self.forgotten:
+            self.how = f"{self._consumer} lost {self.forgotten} settlements, and their leases run out"
+        else:
+            self.how = f"{self._consumer} had no acknowledgements to lose"
         self._workers.start()
         return True
 
@@ -103,14 +102,8 @@ def main() -> None:
     settings = app.settings[consumer.service.name]
     store = open_store(need_database(settings), consumer.service.schema)
     broker = _without_settlements(open_broker(need_broker(settings)).grouped(store), consumer.topics[0])
-    worker = Worker(
-        consumer,
-        store,
-        broker,
-        prefix=settings.group_prefix,
-        by_message=settings.relay_source == "message",
-        features=wiring,
-    )
+    by_message = settings.relay_source == "message"
+    worker = Worker(consumer, store, broker, prefix=settings.group_prefix, by_message=by_message, features=wiring)
     worker.run(threading.Event(), threading.Event())
 
 

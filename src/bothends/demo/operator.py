@@ -111,9 +111,8 @@ class SimulatedDemoOperator:
         self._report.command(command)
         done = self.ask(command)
         if done.returncode:
-            raise DemoOperatorGaveUpError(
-                f"`{command}` ended with status {done.returncode}: {(done.stdout + done.stderr)[-2000:]}"
-            )
+            output = done.stdout + done.stderr
+            raise DemoOperatorGaveUpError(f"`{command}` ended with status {done.returncode}: {output[-2000:]}")
         return done.stdout.splitlines()
 
     def do(self, command: str) -> list[str]:

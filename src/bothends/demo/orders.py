@@ -13,7 +13,7 @@ import io
 import random
 import re
 import zlib
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
@@ -28,16 +28,7 @@ _HEADER_WITHIN = 20
 """Lines at the start of a file among which the header is searched for, since a title may stand above it."""
 _DELIMITERS = ",;\t|"
 _NOT_UTF8 = re.compile("[\udc80-\udcff]")
-COLUMNS = (
-    "InvoiceNo",
-    "StockCode",
-    "Description",
-    "Quantity",
-    "InvoiceDate",
-    "UnitPrice",
-    "CustomerID",
-    "Country",
-)
+COLUMNS = ("InvoiceNo", "StockCode", "Description", "Quantity", "InvoiceDate", "UnitPrice", "CustomerID", "Country")
 LINES_MAX = 10_000
 """Largest number of lines of one invoice, so that it fits into an event."""
 _NAME_MAX = 200
@@ -179,10 +170,6 @@ class Order:
 
 def read_orders(paths: Sequence[Path]) -> list[Order]:
     """Returns every invoice of the files, which are read as one input in the given order. Raises InvalidOrders."""
-    return list(_grouped(paths).values())
-
-
-def _grouped(paths: Iterable[Path]) -> dict[str, Order]:
     orders: dict[str, Order] = {}
     for path in paths:
         prices = _ParsedPriceCache()
@@ -200,7 +187,7 @@ def _grouped(paths: Iterable[Path]) -> dict[str, Order]:
                     raise ValueError(f"invoice {invoice} has more than {LINES_MAX} lines")
             except ValueError as error:
                 raise InvalidOrders(f"{path}:{number}: {error}") from error
-    return orders
+    return list(orders.values())
 
 
 class _ParsedPriceCache(dict[str, Decimal]):
@@ -269,17 +256,9 @@ def make_orders(seed: int, count: int) -> list[Order]:
         number = 536365 + position
         invoice = f"C{number}" if kind < 0.15 else f"A{number}" if kind < 0.152 else str(number)
         customer = None if rng.random() < 0.1 else customers[int(len(customers) * rng.random() ** 2)]
-        orders.append(
-            Order(
-                position,
-                invoice,
-                customer or invoice,
-                customer,
-                rng.choice(_COUNTRIES),
-                at.isoformat(sep=" "),
-                _lines(rng, invoice, products, prices),
-            )
-        )
+        country = rng.choice(_COUNTRIES)
+        lines = _lines(rng, invoice, products, prices)
+        orders.append(Order(position, invoice, customer or invoice, customer, country, at.isoformat(sep=" "), lines))
     return orders
 
 

@@ -324,12 +324,8 @@ class ProxyProcessController:
 
     def __init__(self, to: Mapping[str, TcpAddress], *, kafka: Collection[str] = ()) -> None:
         spec = json.dumps({name: {"to": address, "kafka": name in kafka} for name, address in to.items()})
-        self._process = subprocess.Popen(
-            [sys.executable, "-m", "bothends.demo.proxies", spec],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-        )
+        command = [sys.executable, "-m", "bothends.demo.proxies", spec]
+        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         first = self._answer()
         if not first:
             raise OSError("the proxies could not start; see above")

@@ -15,6 +15,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -155,12 +156,8 @@ class _DemoRun:
         self._deployment.prepare()
         addresses = self._start_proxies()
         environ = self._deployment.environ(addresses)
-        self._gateway = subprocess.Popen(
-            [sys.executable, "-m", "bothends.demo.gateway", str(self._ledger)],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-        )
+        command = [sys.executable, "-m", "bothends.demo.gateway", str(self._ledger)]
+        self._gateway = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         assert self._gateway.stdout is not None
         environ["DEMO_GATEWAY_URL"] = self._gateway.stdout.readline().strip()
         relays = [["bothends", "relay", APP]] * 2
@@ -197,29 +194,19 @@ class _DemoRun:
                 to[name] = address
         if not to:
             return {}
-        self._proxies = ProxyProcessController(
-            to, kafka=["broker"] if (self._options.broker or "").startswith("kafka:") else []
-        )
+        kafka = ["broker"] if (self._options.broker or "").startswith("kafka:") else []
+        self._proxies = ProxyProcessController(to, kafka=kafka)
         return self._proxies.addresses
 
     def to_the_end(self) -> DemoResult:
         self._report.phase("orders are placed, relayed and handled")
         started = time.monotonic()
         self._fleet.start()
+        seed = self._options.source.seed
+        consumers = [consumer for consumer in names.CONSUMERS if consumer != names.CONFIRMED]
+        faults = plan_faults(self._options.faults, seed, len(self._orders), list(self._fleet.processes), consumers)
         injector = DemoFaultInjector(
-            plan_faults(
-                self._options.faults,
-                self._options.source.seed,
-                len(self._orders),
-                list(self._fleet.processes),
-                [consumer for consumer in names.CONSUMERS if consumer != names.CONFIRMED],
-            ),
-            self._deployment,
-            self._fleet,
-            self._proxies,
-            self._environ,
-            self._report,
-            random.Random(self._options.source.seed),
+            faults, self._deployment, self._fleet, self._proxies, self._environ, self._report, random.Random(seed)
         )
         try:
             settled = self._play() and self._wait(injector)
@@ -274,15 +261,9 @@ class _DemoRun:
         for n in range(among):
             share = DemoOrderShard(self._options.source, n, among, url, begin, end)
             with self._deployment.folder.joinpath("logs", f"producer-{len(self._producers)}.log").open("ab") as log:
-                self._producers.append(
-                    subprocess.Popen(
-                        terminate_with_parent([sys.executable, "-m", "bothends.demo.producer", share.to_json()]),
-                        env=self._environ,
-                        stdin=subprocess.DEVNULL,
-                        stdout=log,
-                        stderr=log,
-                    )
-                )
+                command = terminate_with_parent([sys.executable, "-m", "bothends.demo.producer", share.to_json()])
+                producer = subprocess.Popen(command, env=self._environ, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                self._producers.append(producer)
 
     def _wait(self, injector: DemoFaultInjector) -> bool:
         """Waits until every event has been handled (True), or until there was no progress for too long (False)."""
@@ -406,25 +387,19 @@ def count_pending(deployment: DemoDeployment, marks: dict[str, str] | None = Non
     total = DemoBacklogCounts()
     for producer, topic in (("orders", "orders"), ("payments", "payments")):
         store = deployment.store(producer)
-        connection = store.connect(name="bothends demo")
-        try:
+        with closing(store.connect(name="bothends demo")) as connection:
             if deployment.relay_source == "message":  # first, since a relay may move events from the log into the table
                 marks = {} if marks is None else marks
                 total += DemoBacklogCounts(log=_unread(store.schema, connection, marks, above=total))
             outbox = run(outbox_status(store.admin), connection)
-        finally:
-            connection.close()
         total += DemoBacklogCounts(outbox=outbox["waiting"] + outbox["held"] + outbox["delayed"], dead=outbox["dead"])
         readers = [consumer for consumer, read in names.CONSUMERS.items() if read == topic]
         for consumer in readers:
             total += _unfinished(deployment, consumer, deployment.topics[topic])
         for service in sorted({consumer.partition(".")[0] for consumer in readers}):
             store = deployment.store(service)
-            connection = store.connect(name="bothends demo")
-            try:
+            with closing(store.connect(name="bothends demo")) as connection:
                 consumers = run(consumer_status(store.admin), connection)
-            finally:
-                connection.close()
             consumer_names = {deployment.groups[consumer] for consumer in readers} | set(readers)
             for row in consumers:
                 if row["consumer"] in consumer_names:

@@ -27,10 +27,7 @@ _EFFECTS = (
 _TABLES = {
     "orders": ["orders (invoice text primary key, key text not null, country text not null, total {money} not null)"],
     "inventory": ["stock (product text primary key, units bigint not null)", _EFFECTS],
-    "payments": [
-        "payments (invoice text primary key, amount {money} not null, receipt text)",
-        _EFFECTS,
-    ],
+    "payments": ["payments (invoice text primary key, amount {money} not null, receipt text)", _EFFECTS],
     "analytics": [
         "revenue (product text primary key, revenue {money} not null)",
         "confirmed (seq {serial}, invoice text not null, amount {money} not null)",
@@ -89,14 +86,8 @@ class DemoShopTables:
         return db.execute(text.replace("{s}", self._schema).replace("?", "%s"), values)
 
     def place(self, db: Connection, invoice: str, key: str, country: str, total: Decimal) -> None:
-        self._run(
-            db,
-            "insert into {s}orders (invoice, key, country, total) values (?, ?, ?, ?)",
-            invoice,
-            key,
-            country,
-            _value(db, total),
-        )
+        insert = "insert into {s}orders (invoice, key, country, total) values (?, ?, ?, ?)"
+        self._run(db, insert, invoice, key, country, _value(db, total))
 
     def is_placed(self, db: Connection, invoice: str) -> bool:
         return self._run(db, "select 1 from {s}orders where invoice = ?", invoice).fetchone() is not None
@@ -122,10 +113,8 @@ class DemoShopTables:
     def add_revenue(self, db: Connection, revenue: Mapping[str, Decimal]) -> None:
         products = sorted(revenue)
         if isinstance(db, sqlite3.Connection):
-            known = db.execute(
-                "select product, revenue from revenue where product in (select value from json_each(?))",
-                [json.dumps(products)],
-            ).fetchall()
+            query = "select product, revenue from revenue where product in (select value from json_each(?))"
+            known = db.execute(query, [json.dumps(products)]).fetchall()
             held = {product: Decimal(amount) for product, amount in known}
             db.executemany(
                 "insert into revenue (product, revenue) values (?, ?)"
@@ -142,33 +131,20 @@ class DemoShopTables:
         )
 
     def book_payment(self, db: Connection, invoice: str, amount: Decimal, receipt: str | None) -> None:
-        self._run(
-            db,
-            "insert into {s}payments (invoice, amount, receipt) values (?, ?, ?)",
-            invoice,
-            _value(db, amount),
-            receipt,
-        )
+        insert = "insert into {s}payments (invoice, amount, receipt) values (?, ?, ?)"
+        self._run(db, insert, invoice, _value(db, amount), receipt)
 
     def count_confirmed(self, db: Connection, invoice: str, amount: Decimal) -> None:
         self._run(db, "insert into {s}confirmed (invoice, amount) values (?, ?)", invoice, _value(db, amount))
 
     def log_effect(self, db: Connection, consumer: str, event_id: str, invoice: str, key: str) -> None:
         """Adds a row per effect. The table has no unique constraint, so that double effects become visible."""
-        self._run(
-            db,
-            "insert into {s}effects_log (consumer, event_id, invoice, key) values (?, ?, ?, ?)",
-            consumer,
-            event_id,
-            invoice,
-            key,
-        )
+        insert = "insert into {s}effects_log (consumer, event_id, invoice, key) values (?, ?, ?, ?)"
+        self._run(db, insert, consumer, event_id, invoice, key)
 
     def effects(self, db: Connection, consumer: str) -> list[tuple[int, str, str, str]]:
-        cursor = self._run(
-            db, "select seq, event_id, invoice, key from {s}effects_log where consumer = ? order by seq", consumer
-        )
-        return [tuple(row) for row in cursor.fetchall()]
+        query = "select seq, event_id, invoice, key from {s}effects_log where consumer = ? order by seq"
+        return [tuple(row) for row in self._run(db, query, consumer).fetchall()]
 
     def count_effects(self, db: Connection, consumer: str | None = None) -> int:
         if consumer is not None:

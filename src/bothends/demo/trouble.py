@@ -130,14 +130,8 @@ class _SimulatedCustomers:
     def order(self, country: str | None = None, card: str = "visa") -> str:
         self._number += 1
         product, cents = self.random.choice(list(_PRICES.items()))
-        order = OrderPlaced(
-            f"order-{self._number}",
-            f"customer{self._number}@example.org",
-            product,
-            cents,
-            country or self.random.choice(list(COUNTRIES.values())),
-            card,
-        )
+        country = country or self.random.choice(list(COUNTRIES.values()))
+        order = OrderPlaced(f"order-{self._number}", f"customer{self._number}@example.org", product, cents, country, card)
         with self._db:
             self._db.execute("insert into orders values (?, ?)", [order.order_id, cents])
             self.shop.outbox.add_many(self._db, [order, OrderPacked(order.order_id, self.random.randrange(200, 2000, 10))])

@@ -87,9 +87,8 @@ def _watch_sockets(guard: SideEffectGuardForTests, put: Put) -> None:
             is_outward = connection.family in (socket.AF_INET, socket.AF_INET6) and not wakes_a_loop
             if is_outward and (guard.is_handling() or guard.is_helping()):
                 local_address = connection.getsockname()[:2]
-                peer_address = (arguments[3] if len(arguments) > 3 else connection.getpeername())[
-                    :2
-                ]  # sendmsg may have an address
+                # sendmsg may have an address
+                peer_address = (arguments[3] if len(arguments) > 3 else connection.getpeername())[:2]
                 # A send from a local test server's own address is a response, not an outgoing call.
                 if not guard.is_reachable(*local_address):
                     guard.call(*peer_address)
@@ -170,11 +169,8 @@ def _watch_kafka(guard: SideEffectGuardForTests, put: Put) -> None:
         from confluent_kafka import cimpl
     except ImportError:
         return
-    client_classes: list[Any] = [
-        cimpl.Producer,
-        cimpl.Consumer,
-        cimpl._AdminClientImpl,
-    ]  # these may be replacements of another guard
+    # These may be replacements of another guard.
+    client_classes: list[Any] = [cimpl.Producer, cimpl.Consumer, cimpl._AdminClientImpl]
     bases = [base for client_class in client_classes for base in client_class.__mro__[:-1]]
     derived = [subclass for base in bases for subclass in base.__subclasses__() if subclass.__module__ != __name__]
 

@@ -99,9 +99,8 @@ def seconds_to_next_retry(store: Store, consumers: Sequence[int], *, outages: bo
     waits: list[float] = []
     outage_filter = "" if outages else _NO_OUTAGE
     for name, consumer_filter in (("blocked_keys", f"and consumer in ({consumer_ids}) {outage_filter}"), ("held", "")):
-        result = yield store.admin.sql(
-            f"select {{age:min(next_at)}} from {{s}}.{name} where state = 'retrying' {consumer_filter}"
-        )
+        query = f"select {{age:min(next_at)}} from {{s}}.{name} where state = 'retrying' {consumer_filter}"
+        result = yield store.admin.sql(query)
         if (overdue_s := result.rows[0][0]) is not None:
             waits.append(max(0.0, -float(overdue_s)) + _MARGIN_S)
     return min(waits, default=None)

@@ -192,9 +192,8 @@ class HarnessConsumerDriver:
         """Returns one retry for each key that is due."""
         self._plan_job()
         self._wake_lines()
-        leases: list[BlockedKeyLease] = self.database.run(
-            self.database.store.inbox.lease_due(self.number, self.plan.worker, lease_s=LEASE_S, most=LEASES_MAX)
-        )
+        steps = self.database.store.inbox.lease_due(self.number, self.plan.worker, lease_s=LEASE_S, most=LEASES_MAX)
+        leases: list[BlockedKeyLease] = self.database.run(steps)
         return [ParkedKeyRetrier(self.plan, lease) for lease in leases]
 
     def fire_deadlines(self) -> bool:

@@ -73,9 +73,8 @@ class HarnessEnvironment:
         self._urls = urls
         self._guarded = guard
         self._stand_ins = [server for server in servers if isinstance(server, FakeHttpServer)]
-        self._guard = SideEffectGuardForTests(
-            [*urls.values(), *self._admit()], reachable=[server for server in servers if isinstance(server, str)]
-        )
+        reachable = [server for server in servers if isinstance(server, str)]
+        self._guard = SideEffectGuardForTests([*urls.values(), *self._admit()], reachable=reachable)
         self.broker: Broker = open_broker(f"memory://{memory_name()}")
         self.databases: dict[tuple[str, str], HarnessDatabase] = {}
         self.intakes: list[HarnessConsumerDriver] = []
@@ -208,16 +207,10 @@ class HarnessEnvironment:
                 if consumer.handlers:
                     self._create_topics(consumer.topics)
                     resource = self._resources.get(service.name, resources.get(service.name))
-                    self.intakes.append(
-                        HarnessConsumerDriver(
-                            consumer,
-                            self.database_of(service),
-                            self.broker,
-                            self.clock,
-                            resource,
-                            obeys_limits=self.obeys_limits,
-                        )
+                    intake = HarnessConsumerDriver(
+                        consumer, self.database_of(service), self.broker, self.clock, resource, obeys_limits=self.obeys_limits
                     )
+                    self.intakes.append(intake)
 
     def _close(self) -> None:
         self._kept.close()
@@ -328,9 +321,8 @@ class HarnessEnvironment:
                 raise ConfigError(f"service {service.name} is not in this harness")
             return self.databases[(self._urls[service.name], service.schema)]
         if len(self.databases) > 1:
-            raise ConfigError(
-                f"there are several databases; say whose: {', '.join(candidate.name for candidate in self.services)}"
-            )
+            names = ", ".join(candidate.name for candidate in self.services)
+            raise ConfigError(f"there are several databases; say whose: {names}")
         return next(iter(self.databases.values()))
 
     def intakes_on(self, database: HarnessDatabase) -> list[HarnessConsumerDriver]:
@@ -373,33 +365,13 @@ def dead_of(store: Store, consumers: Mapping[int, Consumer]) -> Steps[list[Dead]
         f" where d.state = 'open' and d.consumer in ({consumer_ids}) order by d.id"
     )
     letters = []
-    for (
-        number,
-        name,
-        reason,
-        error,
-        attempts,
-        id,
-        topic,
-        log,
-        partition,
-        offset,
-        key,
-        body,
-        headers,
-        timestamp_ms,
-        history,
-    ) in result.rows:
+    for row in result.rows:
+        number, name, reason, error, attempts, id = row[:6]
+        topic, log, partition, offset, key, body, headers, timestamp_ms, history = row[6:]
         if (consumer := consumers.get(number)) is None or consumer.name != name:
             continue
-        record = Record(
-            RecordPosition(topic, partition, offset),
-            _bytes(key),
-            _bytes(body),
-            unpack_headers(bytes(headers)),
-            timestamp_ms,
-            log,
-        )
+        origin = RecordPosition(topic, partition, offset)
+        record = Record(origin, _bytes(key), _bytes(body), unpack_headers(bytes(headers)), timestamp_ms, log)
         letters.append(Dead(name, reason, error, attempts, id, read(consumer, record).event, _describe_on_dead(history)))
     return letters
 

@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from types import FrameType
-from typing import Any, NoReturn
+from typing import Any, NoReturn, TypeAlias
 from urllib.parse import unquote, urlsplit
 from weakref import WeakSet
 
@@ -39,6 +39,7 @@ _JOIN_S = 1.0
 _NUMBER = re.compile(r"(?<=^Thread)-\d+")
 """The part of a thread's name that differs from run to run."""
 WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_APPEND
+_Spawned: TypeAlias = "threading.Thread | asyncio.Task[Any] | AbortableThreadJob"
 
 
 class OutsideRefused(ConnectionError):
@@ -160,9 +161,7 @@ class SideEffectGuardForTests:
         self._indirect: WeakSet[threading.Thread] = WeakSet()
         """Threads that the standard library has started for a handler. The guard cannot tell whether they still have work."""
         self._joined: set[threading.Thread] = set()
-        self._running: list[
-            tuple[int, list[tuple[threading.Thread | asyncio.Task[Any] | AbortableThreadJob, SourceLocation]]]
-        ] = []
+        self._running: list[tuple[int, list[tuple[_Spawned, SourceLocation]]]] = []
         """The thread of each running handler, and the threads and tasks that it has started. Handlers can be nested."""
 
     @contextmanager
@@ -333,14 +332,13 @@ class SideEffectGuardForTests:
         self.collect()
 
     def note_left(self, spawned: threading.Thread | AbortableThreadJob, where: SourceLocation) -> None:
-        text = (
-            f"{spawned.name} in a thread pool"
-            if isinstance(spawned, AbortableThreadJob)
-            else f"the thread {_NUMBER.sub('', spawned.name)}"
-        )
+        if isinstance(spawned, AbortableThreadJob):
+            text = f"{spawned.name} in a thread pool"
+        else:
+            text = f"the thread {_NUMBER.sub('', spawned.name)}"
         self.note(SideEffectKind.LEFT, text, _WAIT, where)
 
-    def started(self, spawned: threading.Thread | asyncio.Task[Any] | AbortableThreadJob) -> None:
+    def started(self, spawned: _Spawned) -> None:
         """Records that the current thread is starting a thread, an asyncio task or a thread pool job."""
         if isinstance(spawned, threading.Thread) and self.is_up() and self.works_for_handlers():
             self._threads.add(spawned)

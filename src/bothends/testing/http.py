@@ -230,9 +230,8 @@ def _replace_transports(httpx: Any, find: Find, put: Put) -> None:
     def answered(server: FakeHttpServer, request: Any, body: bytes) -> Any:
         path = request.url.raw_path.decode("ascii")
         try:
-            status, answer, headers = parts_of(
-                server.answer(request.method, path, CaseInsensitiveHeaders(request.headers.items()), body)
-            )
+            request_headers = CaseInsensitiveHeaders(request.headers.items())
+            status, answer, headers = parts_of(server.answer(request.method, path, request_headers, body))
         except CallFailed as error:  # as httpx's own transports raise it
             error_class = httpx.ReadTimeout if isinstance(error, CallTimedOut) else httpx.ReadError
             raise error_class(str(error), request=request) from error

@@ -91,9 +91,8 @@ def native_watched(guard: SideEffectGuardForTests, put: Put) -> Iterator[None]:
         yield
     finally:
         if sys.meta_path:  # None while the interpreter ends
-            sys.meta_path = [
-                finder for finder in sys.meta_path if finder is not watcher
-            ]  # an import may be reading the old list
+            # An import may be reading the old list.
+            sys.meta_path = [finder for finder in sys.meta_path if finder is not watcher]
 
 
 def _pycurl(watcher: _NativeNetworkPatcher, pycurl: Any) -> None:

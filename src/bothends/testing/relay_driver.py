@@ -31,13 +31,8 @@ class HarnessRelayDriver:
     def __init__(self, database: HarnessDatabase, broker: Broker, policies: Mapping[str, Retry]) -> None:
         self._database = database
         # adopt: each harness has a new broker, and the database may have recorded another one before.
-        self._relay = Relay(
-            database.store,
-            broker,
-            name="harness",
-            settings=RelaySettings(policies=policies, adopt=True),
-            hooks=wiring.relay_hooks,
-        )
+        settings = RelaySettings(policies=policies, adopt=True)
+        self._relay = Relay(database.store, broker, name="harness", settings=settings, hooks=wiring.relay_hooks)
 
     def run(self) -> bool:
         """Publishes until no event is due. Returns whether any was. Raises AssertionError after ``PASS_MAX_S``."""
@@ -86,9 +81,8 @@ def _due(store: Store) -> Steps[int]:
     if store.dialect.name == "postgresql":
         waiting = yield store.admin.waiting(_COUNT_MAX, _COUNT_MAX)
     else:
-        waiting = yield Sql(
-            f"select '', count(*) from {table(store, 'outbox')} where deliver_at is null or deliver_at <= {now}"
-        )
+        outbox = table(store, "outbox")
+        waiting = yield Sql(f"select '', count(*) from {outbox} where deliver_at is null or deliver_at <= {now}")
     count = sum(int(row[1]) for row in waiting.rows)
     for name, column in (("delayed", "deliver_at"), ("held", "next_at"), ("timers", "due_at")):
         result = yield Sql(f"select count(*) from {table(store, name)} where {column} <= {now}")
@@ -104,10 +98,8 @@ def _topics(store: Store) -> Steps[list[str]]:
 
 def added_ids(store: Store) -> Steps[list[str]]:
     """Returns the ids of the newest events in the outbox, in the order of ``add``."""
-    result = yield Sql(
-        f"select id from (select id, seq from {table(store, 'outbox')} order by seq desc limit {_NEWEST_MAX}) newest"
-        f" order by seq"
-    )
+    newest = f"select id, seq from {table(store, 'outbox')} order by seq desc limit {_NEWEST_MAX}"
+    result = yield Sql(f"select id from ({newest}) newest order by seq")
     return [str(id) for (id,) in result.rows]
 
 

@@ -190,9 +190,8 @@ class Scenario:
         database = stage.database_of(None)
         order = {id: place for place, id in enumerate(database.run(added_ids(database.store)))}
         stage.publish()
-        fresh = [
-            record for topic in stage.event_topics() for record in records_of(stage.broker, topic, self._seen.get(topic, 0))
-        ]
+        topics = stage.event_topics()
+        fresh = [record for topic in topics for record in records_of(stage.broker, topic, self._seen.get(topic, 0))]
         fresh.sort(key=lambda record: order.get(from_record(record).id, len(order)))  # topics were read one by one
         for record in fresh:
             topic = record.origin.topic

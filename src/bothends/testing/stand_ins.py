@@ -243,19 +243,15 @@ def _classify_method(verb: str, port: str, method: str) -> tuple[DuplicateCallCo
     """Guesses from the first word of a method's name whether the method is idempotent, and whether it must wait for the
     commit."""
     if verb in _DELETING:
-        return DuplicateCallCountMode.LAST, CommitDependentCallKind.EVICTION if verb in _EVICTING or re.search(
-            "cache|redis", port + method
-        ) else CommitDependentCallKind.DELETION
+        evicts = verb in _EVICTING or re.search("cache|redis", port + method)
+        return DuplicateCallCountMode.LAST, CommitDependentCallKind.EVICTION if evicts else CommitDependentCallKind.DELETION
     if verb in _QUEUEING or method in _QUEUEING:
         return DuplicateCallCountMode.EACH, CommitDependentCallKind.TASK
-    return (
-        DuplicateCallCountMode.LAST
-        if verb in _SETTING
-        else DuplicateCallCountMode.LAST_IF_SEEN
-        if verb in _STORING
-        else DuplicateCallCountMode.EACH,
-        None,
-    )
+    if verb in _SETTING:
+        return DuplicateCallCountMode.LAST, None
+    if verb in _STORING:
+        return DuplicateCallCountMode.LAST_IF_SEEN, None
+    return DuplicateCallCountMode.EACH, None
 
 
 def recorded(port: P, *, name: str | None = None, key: str | None = None, reads: Iterable[str] = ()) -> P:

@@ -377,20 +377,11 @@ class AsyncRecordingContext(TimerRecordingMixin, AsyncContext[D]):
 
 @overload
 def context(
-    *,
-    attempt: int = 1,
-    message: Message | None = None,
-    effects: dict[str, object] | None = None,
-    resources: Any = None,
+    *, attempt: int = 1, message: Message | None = None, effects: dict[str, object] | None = None, resources: Any = None
 ) -> RecordingContext[Any]: ...
 @overload
 def context(
-    db: D,
-    *,
-    attempt: int = 1,
-    message: Message | None = None,
-    effects: dict[str, object] | None = None,
-    resources: Any = None,
+    db: D, *, attempt: int = 1, message: Message | None = None, effects: dict[str, object] | None = None, resources: Any = None
 ) -> RecordingContext[D]: ...
 def context(
     db: Any = _NOTHING,
@@ -409,27 +400,17 @@ def context(
     ``ctx.resources``.
     """
     envelope = message if message is not None else _MESSAGE
-    return RecordingContext(
-        _HandlerContextRecorder(db, envelope, effects), message=envelope, attempt=attempt, resources=resources
-    )
+    recorder = _HandlerContextRecorder(db, envelope, effects)
+    return RecordingContext(recorder, message=envelope, attempt=attempt, resources=resources)
 
 
 @overload
 def async_context(
-    *,
-    attempt: int = 1,
-    message: Message | None = None,
-    effects: dict[str, object] | None = None,
-    resources: Any = None,
+    *, attempt: int = 1, message: Message | None = None, effects: dict[str, object] | None = None, resources: Any = None
 ) -> AsyncRecordingContext[Any]: ...
 @overload
 def async_context(
-    db: D,
-    *,
-    attempt: int = 1,
-    message: Message | None = None,
-    effects: dict[str, object] | None = None,
-    resources: Any = None,
+    db: D, *, attempt: int = 1, message: Message | None = None, effects: dict[str, object] | None = None, resources: Any = None
 ) -> AsyncRecordingContext[D]: ...
 def async_context(
     db: Any = _NOTHING,
@@ -441,27 +422,17 @@ def async_context(
 ) -> AsyncRecordingContext[Any]:
     """Makes the context for one call of an asynchronous handler, with the parameters of ``context``."""
     envelope = message if message is not None else _MESSAGE
-    return AsyncRecordingContext(
-        _AsyncContextRecorder(db, envelope, effects), message=envelope, attempt=attempt, resources=resources
-    )
+    recorder = _AsyncContextRecorder(db, envelope, effects)
+    return AsyncRecordingContext(recorder, message=envelope, attempt=attempt, resources=resources)
 
 
 @overload
 def batch_context(
-    *,
-    events: Sequence[object],
-    attempt: int = 1,
-    messages: Sequence[Message] | None = None,
-    resources: Any = None,
+    *, events: Sequence[object], attempt: int = 1, messages: Sequence[Message] | None = None, resources: Any = None
 ) -> RecordingBatchContext[Any]: ...
 @overload
 def batch_context(
-    db: D,
-    *,
-    events: Sequence[object],
-    attempt: int = 1,
-    messages: Sequence[Message] | None = None,
-    resources: Any = None,
+    db: D, *, events: Sequence[object], attempt: int = 1, messages: Sequence[Message] | None = None, resources: Any = None
 ) -> RecordingBatchContext[D]: ...
 def batch_context(
     db: Any = _NOTHING,
@@ -474,27 +445,17 @@ def batch_context(
     """Makes the context for one call of a synchronous batch handler with ``events``. ``db`` is the test's own session or
     connection; ``messages`` are the envelopes, one for each event. ``attempt`` and ``resources`` are as for ``context``."""
     envelopes = _envelopes(events, messages)
-    return RecordingBatchContext(
-        _BatchContextRecorder(db, events, envelopes), messages=envelopes, attempt=attempt, resources=resources
-    )
+    recorder = _BatchContextRecorder(db, events, envelopes)
+    return RecordingBatchContext(recorder, messages=envelopes, attempt=attempt, resources=resources)
 
 
 @overload
 def async_batch_context(
-    *,
-    events: Sequence[object],
-    attempt: int = 1,
-    messages: Sequence[Message] | None = None,
-    resources: Any = None,
+    *, events: Sequence[object], attempt: int = 1, messages: Sequence[Message] | None = None, resources: Any = None
 ) -> AsyncRecordingBatchContext[Any]: ...
 @overload
 def async_batch_context(
-    db: D,
-    *,
-    events: Sequence[object],
-    attempt: int = 1,
-    messages: Sequence[Message] | None = None,
-    resources: Any = None,
+    db: D, *, events: Sequence[object], attempt: int = 1, messages: Sequence[Message] | None = None, resources: Any = None
 ) -> AsyncRecordingBatchContext[D]: ...
 def async_batch_context(
     db: Any = _NOTHING,
@@ -506,9 +467,8 @@ def async_batch_context(
 ) -> AsyncRecordingBatchContext[Any]:
     """Makes the context for one call of an asynchronous batch handler, with the parameters of ``batch_context``."""
     envelopes = _envelopes(events, messages)
-    return AsyncRecordingBatchContext(
-        _AsyncBatchContextRecorder(db, events, envelopes), messages=envelopes, attempt=attempt, resources=resources
-    )
+    recorder = _AsyncBatchContextRecorder(db, events, envelopes)
+    return AsyncRecordingBatchContext(recorder, messages=envelopes, attempt=attempt, resources=resources)
 
 
 def _envelopes(events: Sequence[object], messages: Sequence[Message] | None) -> list[Message]:

@@ -171,11 +171,10 @@ class ManualRelay(Work):
         super().__init__(store, store.relay.connection_factory)
         self.executor = store.relay.executor(self.connection)
         self.steps = store.relay
-        self.me: int = self.do(
-            self.steps.leases.register(
-                name="conformance", pid=1, host="here", process="here:1:1", lease_s=RELAY_LEASE_S, former=former
-            )
+        registration = self.steps.leases.register(
+            name="conformance", pid=1, host="here", process="here:1:1", lease_s=RELAY_LEASE_S, former=former
         )
+        self.me: int = self.do(registration)
         self.lanes = 0
         self.streams: list[OutboxLaneGroupCursor] = []
         self.restart()
@@ -201,9 +200,8 @@ class ManualRelay(Work):
     def survey(self) -> RelayLeaseRenewalResult | None:
         """Renews the lease as a running relay does."""
         renewal = {"state": "ok", "detail": "", "wants": "poll", "source": "poll", "reason": ""}
-        survey: RelayLeaseRenewalResult | None = self.do(
-            self.steps.leases.renew_and_survey(self.me, lease_s=RELAY_LEASE_S, **renewal)
-        )
+        steps = self.steps.leases.renew_and_survey(self.me, lease_s=RELAY_LEASE_S, **renewal)
+        survey: RelayLeaseRenewalResult | None = self.do(steps)
         return survey
 
     def expects_work(self) -> bool:
@@ -239,6 +237,9 @@ class ManualRelay(Work):
             event_ids += page
             if not page and not self.page.full and not several_pages:
                 return event_ids
+
+
+Relays = Callable[..., ManualRelay]
 
 
 def _execute(text: str) -> Steps[None]:
@@ -289,7 +290,7 @@ class StoreConformanceBase:
         work.connection.close()
 
     @pytest.fixture
-    def relays(self, store: Store) -> Iterator[Callable[..., ManualRelay]]:
+    def relays(self, store: Store) -> Iterator[Relays]:
         """Returns a factory of ``ManualRelay`` objects. Their connections are closed after the test."""
         made: list[ManualRelay] = []
 
@@ -324,9 +325,8 @@ class StoreConformanceBase:
 
     def registering(self, work: Work) -> Steps[ConsumerRow]:
         """Returns the steps that register the test consumer, as a worker does at each start."""
-        return work.store.inbox.register(
-            name="shop.stock", service="shop", owner="team", start_at="earliest", topics=["orders"]
-        )
+        inbox = work.store.inbox
+        return inbox.register(name="shop.stock", service="shop", owner="team", start_at="earliest", topics=["orders"])
 
     def register(self, work: Work) -> ConsumerRow:
         return work.transact(self.registering(work))
@@ -366,12 +366,7 @@ class StoreConformanceBase:
             return fresh
 
     def park(
-        self,
-        work: Work,
-        consumer: int,
-        *messages: ParkedOrDeadMessage,
-        delay_s: float = 0.0,
-        state: str = "retrying",
+        self, work: Work, consumer: int, *messages: ParkedOrDeadMessage, delay_s: float = 0.0, state: str = "retrying"
     ) -> None:
         """Admits and parks messages, and blocks their ordering keys unless they are already blocked."""
         queues = dict.fromkeys(message.queue for message in messages)

@@ -118,14 +118,8 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         publish(broker, numbered(topic, 0, 10))
         reader = CollectingTestConsumer(broker, group, topic)
         reader.read(10)
-        reader.subscription.ack(
-            [
-                RecordPosition(topic, 0, 999),
-                RecordPosition(topic, 1, 10**12),
-                RecordPosition("other", 0, 0),
-                RecordPosition(topic, 7, 0),
-            ]
-        )
+        strangers = [(topic, 0, 999), (topic, 1, 10**12), ("other", 0, 0), (topic, 7, 0)]
+        reader.subscription.ack([RecordPosition(*stranger) for stranger in strangers])
         reader.close()
         assert {lag.position for lag in broker.lag(group, [topic])} == {0}
 

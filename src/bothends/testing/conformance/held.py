@@ -1,7 +1,6 @@
 """Tests of events that cannot be published yet. Part of ``StoreConformance``."""
 
 import random
-from collections.abc import Callable
 from datetime import timedelta
 
 import pytest
@@ -12,9 +11,8 @@ from bothends.core.relay_rules import BLOCKED, EVERY_LANE, OutboxRowToHold, Rela
 from bothends.engine.relay.records import ATTEMPTS, FLAG, LANE, SEQ, STATE
 from bothends.engine.repairs.audit import AuditActor
 from bothends.stores.common.held import FenceableStatement
-from bothends.testing.conformance.bench import ManualRelay, StoreConformanceBase, Work, added
+from bothends.testing.conformance.bench import ManualRelay, Relays, StoreConformanceBase, Work, added
 
-Relays = Callable[..., ManualRelay]
 ACTOR = AuditActor("operator")
 
 
@@ -90,9 +88,8 @@ class HeldOutboxEventConformance(StoreConformanceBase):
         relay = relays()
         seqs = self.held(work, relay, ("a", "17", "retrying"), ("b", "17", "behind"))
         steps = relay.steps.held
-        assert relay.do(
-            steps.retry(relay.me, seqs["a"], attempts=3, delay_s=600.0, passed=False, reason="too_large", error="E")
-        )
+        retry = steps.retry(relay.me, seqs["a"], attempts=3, delay_s=600.0, passed=False, reason="too_large", error="E")
+        assert relay.do(retry)
         assert self.due(relay) == []
         self.forward(work, 601)
         (row,) = relay.do(steps.due(relay.lanes, (), 100))
@@ -123,25 +120,16 @@ class HeldOutboxEventConformance(StoreConformanceBase):
     def test_a_topic_that_is_away_holds_its_own_events(self, work: Work, relays: Relays) -> None:
         """Fails: a missing topic stops others, or its events are not published in order when it is back."""
         relay = relays()
-        seqs = self.held(
-            work,
-            relay,
-            ("a", "17", "retrying"),
-            ("b", "17", "unavailable"),
-            ("c", "18", "unavailable"),
-            ("d", "18", "unavailable"),
-        )
+        events = [("a", "17", "retrying"), ("b", "17", "unavailable"), ("c", "18", "unavailable"), ("d", "18", "unavailable")]
+        seqs = self.held(work, relay, *events)
         steps = relay.steps.held
         assert relay.do(steps.unavailable_topics(relay.lanes, 10)) == ["orders"]
         assert relay.do(steps.unavailable_topics(relay.lanes & ~(1 << lane(b"17") | 1 << lane(b"18")), 10)) == []
         assert self.due(relay) == ["a"]
         assert self.due(relay, "orders") == []
         waits = relay.do(steps.waiting(relay.lanes, "orders", 10))
-        assert [(row[SEQ], behind_another) for row, behind_another in waits] == [
-            (seqs["b"], True),
-            (seqs["c"], False),
-            (seqs["d"], False),
-        ]
+        expected = [(seqs["b"], True), (seqs["c"], False), (seqs["d"], False)]
+        assert [(row[SEQ], behind_another) for row, behind_another in waits] == expected
         assert relay.do(steps.get_behind(relay.me, [seqs["b"]]))
         assert [row[SEQ] for row, _ in relay.do(steps.waiting(relay.lanes, "orders", 10))] == [seqs["c"], seqs["d"]]
         assert relay.do(steps.release(relay.me, [seqs["a"], seqs["c"], seqs["d"]]))

@@ -12,6 +12,8 @@ from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.testing.conformance.bench import LEASE_S, OTHER, StoreConformanceBase, Work, message
 from bothends.testing.conformance.members import until
 
+Workers = Callable[[], Work]
+
 
 def _news(work: Work, consumer: int) -> PolledConsumerState:
     news = work.do(work.store.hosts.look([consumer, -1])).news
@@ -39,9 +41,8 @@ class WorkerQueriesConformance(StoreConformanceBase):
         work.do(store.inbox.add_hourly_counts(consumer, 7, **numbers))
         added = {7: 1, 8: 0}
         for hour, type_ in ((7, "paid"), (7, "shipped"), (8, "paid")):
-            if consumer in work.do(
-                store.hosts.add_counts([PendingHourlyCounts(consumer, numbers, {"received": [type_]})] * 2, hour)
-            ):
+            counts = PendingHourlyCounts(consumer, numbers, {"received": [type_]})
+            if consumer in work.do(store.hosts.add_counts([counts] * 2, hour)):
                 added[hour] += 2
                 assert type_ in work.do(seen(store.admin, "received", consumer))
         rows = work.rows(f"select hour, handled, copies, redelivered from {store.admin.table('consumer_hours')} order by hour")
@@ -55,9 +56,7 @@ class WorkerQueriesConformance(StoreConformanceBase):
         work.do(work.store.inbox.unmark_start([marker]))
         assert work.do(work.store.running.begun([consumer])) == []
 
-    def test_a_noted_call_is_shown_as_it_was_noted_or_not_at_all(
-        self, work: Work, workers: Callable[[], Work], consumer: int
-    ) -> None:
+    def test_a_noted_call_is_shown_as_it_was_noted_or_not_at_all(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: ``bothends running`` names the wrong message of a batch, or one whose call has ended."""
         running = work.store.running
         sessions = work.store.sessions.of("w1")
@@ -70,9 +69,7 @@ class WorkerQueriesConformance(StoreConformanceBase):
             assert begun.call in (call, None)
         work.do(sessions.expire([heartbeat for heartbeat in work.do(sessions.heartbeats()) if heartbeat.session == session]))
 
-    def test_only_leases_that_are_still_the_same_are_renewed(
-        self, work: Work, workers: Callable[[], Work], consumer: int
-    ) -> None:
+    def test_only_leases_that_are_still_the_same_are_renewed(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: a slow retry runs in two workers at once, or a worker keeps a key that it has lost."""
         self.park(work, consumer, message("m1"), message("m2", queue=OTHER))
         kept, lost = self.lease(work, consumer)
@@ -81,9 +78,7 @@ class WorkerQueriesConformance(StoreConformanceBase):
         self.forward(work, LEASE_S * 0.6)
         assert [lease.key for lease in self.lease(workers(), consumer, "d2")] == [lost.key]
 
-    def test_a_withheld_key_is_not_leased_until_its_lease_runs_out(
-        self, work: Work, workers: Callable[[], Work], consumer: int
-    ) -> None:
+    def test_a_withheld_key_is_not_leased_until_its_lease_runs_out(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: a retry runs beside the stuck thread of its last attempt, or never runs after that process has ended."""
         self.park(work, consumer, first := message("m1"), message("m2", queue=OTHER))
         for _ in range(2):
@@ -98,9 +93,8 @@ class WorkerQueriesConformance(StoreConformanceBase):
     def test_only_the_named_calls_of_the_worker_are_renewed(self, work: Work, consumer: int) -> None:
         """Fails: a slow call is repeated while it runs, or the call of a dead worker is waited for without end."""
         effects = work.store.effects
-        calls = named, unnamed, foreign = [
-            ExternalCallPrimaryKey(consumer, "shop", f'm"{number}', "charge") for number in range(3)
-        ]
+        calls = [ExternalCallPrimaryKey(consumer, "shop", f'm"{number}', "charge") for number in range(3)]
+        named, unnamed, foreign = calls
 
         def leased() -> list[ExternalCallPrimaryKey]:
             return [call for call in calls if (row := work.do(effects.read(call, worker="w3", lease_s=LEASE_S))) and row.leased]
@@ -111,6 +105,6 @@ class WorkerQueriesConformance(StoreConformanceBase):
         work.do(work.store.hosts.renew_calls([named, foreign], worker="w1", lease_s=LEASE_S))
         assert leased() == [named]
 
-    def test_the_limit_allows_the_connections_that_are_open(self, work: Work, workers: Callable[[], Work]) -> None:
+    def test_the_limit_allows_the_connections_that_are_open(self, work: Work, workers: Workers) -> None:
         """Fails: a worker runs one handler at a time, since it believes that the database allows no more connections."""
         assert workers().do(work.store.connection_limit()).least >= 2

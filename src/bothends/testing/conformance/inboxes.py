@@ -24,16 +24,7 @@ from bothends.stores.inbox_types import WAITING_MAX, NewInboxEntry, StartMarkerG
 from bothends.stores.rows import BlockedKey, OrderingKey
 from bothends.stores.steps import run_async
 from bothends.testing.clock import table
-from bothends.testing.conformance.bench import (
-    KEY,
-    LEASE_S,
-    StoreConformanceBase,
-    Work,
-    concerns,
-    hash_of,
-    message,
-    waiting,
-)
+from bothends.testing.conformance.bench import KEY, LEASE_S, StoreConformanceBase, Work, concerns, hash_of, message, waiting
 from bothends.testing.conformance.members import until
 
 Workers = Callable[[], Work]
@@ -45,33 +36,24 @@ class InboxConformance(StoreConformanceBase):
 
     def test_a_consumer_keeps_its_number_and_its_first_start(self, work: Work, consumer: int) -> None:
         """Fails: after a restart, a consumer forgets which messages it has handled, or starts from a different position."""
-        with work.transaction():
-            again = work.do(
-                work.store.inbox.register(
-                    name="shop.stock",
-                    service="shop",
-                    owner="other",
-                    start_at="latest",
-                    topics=["orders"],
-                )
-            )
+        inbox = work.store.inbox
+        steps = inbox.register(name="shop.stock", service="shop", owner="other", start_at="latest", topics=["orders"])
+        again = work.transact(steps)
         assert (again.id, again.start_at, again.first) == (consumer, "earliest", False)
 
     def test_a_renamed_consumer_keeps_its_row_and_its_group(self, work: Work, consumer: int) -> None:
         """Fails: events are handled twice after a consumer was renamed, or while the old and new releases run side by side.
         Both names must resolve to the same consumer row."""
         for name in ("shop.shelf", "shop.stock", "shop.shelf"):
-            with work.transaction():
-                again = work.do(
-                    work.store.inbox.register(
-                        name=name,
-                        service="shop",
-                        owner="team",
-                        start_at="latest",
-                        topics=["orders"],
-                        find=lambda recorded: by_name(recorded, name, "shop.stock"),  # noqa: B023 - called at once
-                    )
-                )
+            steps = work.store.inbox.register(
+                name=name,
+                service="shop",
+                owner="team",
+                start_at="latest",
+                topics=["orders"],
+                find=lambda recorded: by_name(recorded, name, "shop.stock"),  # noqa: B023 - called at once
+            )
+            again = work.transact(steps)
             assert (again.id, again.start_at, again.first, again.group) == (consumer, "earliest", False, "shop.stock")
         assert [row.name for row in work.do(recorded(work.store.admin.table))] == ["shop.shelf"]
 
@@ -86,16 +68,8 @@ class InboxConformance(StoreConformanceBase):
 
     def test_two_consumers_and_two_sources_do_not_meet(self, work: Work, consumer: int) -> None:
         """Fails: a message is skipped because another consumer, or another service's message of the same id, was handled."""
-        with work.transaction():
-            other = work.do(
-                work.store.inbox.register(
-                    name="shop.mail",
-                    service="shop",
-                    owner="",
-                    start_at="earliest",
-                    topics=["orders"],
-                )
-            )
+        steps = work.store.inbox.register(name="shop.mail", service="shop", owner="", start_at="earliest", topics=["orders"])
+        other = work.transact(steps)
         self.process(work, consumer, "m1")
         assert self.process(work, other.id, "m1") == {("shop", "m1")}
         with work.transaction():
@@ -274,9 +248,8 @@ class InboxConformance(StoreConformanceBase):
         session = stuck.do(sessions.open(stuck.connection.driver, LEASE_S))
         if session is not None:
             stuck.connection.begin()
-            stuck.do(
-                work.store.inbox.admit(consumer, [NewInboxEntry("shop", "m1", b"h")], lock_timeout_ms=None, lease_s=LEASE_S)
-            )
+            entries = [NewInboxEntry("shop", "m1", b"h")]
+            stuck.do(work.store.inbox.admit(consumer, entries, lock_timeout_ms=None, lease_s=LEASE_S))
             for _ in range(2):
                 work.do(sessions.end(session))
         assert session not in [heartbeat.session for heartbeat in work.do(sessions.heartbeats())]
@@ -346,9 +319,8 @@ class InboxConformance(StoreConformanceBase):
             other.do(end([marker]))
             for last in (True, False):
                 work.connection.begin()
-                admitted = work.do(
-                    inbox.admit(consumer, [NewInboxEntry("shop", "m1", b"h")], lock_timeout_ms=50, lease_s=LEASE_S)
-                )
+                entries = [NewInboxEntry("shop", "m1", b"h")]
+                admitted = work.do(inbox.admit(consumer, entries, lock_timeout_ms=50, lease_s=LEASE_S))
                 with pytest.raises(StartMarkerGone):
                     work.do(inbox.check_commit(marker, admitted.transaction, last=last))
                 work.connection.rollback()
@@ -372,10 +344,8 @@ class InboxConformance(StoreConformanceBase):
             connection = await store.connect_async(name="conformance")
             try:
                 await connection.begin()
-                admitted = await run_async(
-                    store.inbox.admit(consumer, [NewInboxEntry("shop", "m1", b"h")], lock_timeout_ms=50, lease_s=LEASE_S),
-                    connection,
-                )
+                steps = store.inbox.admit(consumer, [NewInboxEntry("shop", "m1", b"h")], lock_timeout_ms=50, lease_s=LEASE_S)
+                admitted = await run_async(steps, connection)
                 await run_async(store.inbox.check_commit(None, admitted.transaction, last=True), connection)
                 await connection.commit()
                 with pytest.raises(CommitRefused):

@@ -6,27 +6,14 @@ from bothends.base.system.processes import this_process
 from bothends.stores.common.wait_queues import ASLEEP_S
 from bothends.stores.limits.counter_rows import read_slots
 from bothends.stores.rows import OrderingKey
-from bothends.testing.conformance.bench import (
-    KEY,
-    LEASE_S,
-    OTHER,
-    StoreConformanceBase,
-    Work,
-    concerns,
-    message,
-    waiting,
-)
+from bothends.testing.conformance.bench import KEY, LEASE_S, OTHER, StoreConformanceBase, Work, concerns, message, waiting
 
 _THIRD = OrderingKey("orders", True, b"16")
 """A key that the tests enqueue last but that sorts first, to show that a wait queue is in order of arrival."""
 
 
 def _enqueue_keys(
-    bench: StoreConformanceBase,
-    work: Work,
-    consumer: int,
-    lines: dict[OrderingKey, str],
-    bands: tuple[str, ...] = (),
+    bench: StoreConformanceBase, work: Work, consumer: int, lines: dict[OrderingKey, str], bands: tuple[str, ...] = ()
 ) -> None:
     """Parks one message for each key of ``lines``, in order, and adds each key to the wait queue that it maps to."""
     messages = [message(key.key.decode(), queue=key, reason="waiting") for key in lines]

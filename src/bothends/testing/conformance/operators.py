@@ -1,7 +1,6 @@
 """Tests that a store can show operators what waits and what failed, and can carry out their commands. Part of
 ``StoreConformance``."""
 
-from collections.abc import Callable
 from datetime import timedelta
 
 import pytest
@@ -19,16 +18,7 @@ from bothends.stores.operations.audit_log import audit_rows
 from bothends.stores.requests import request_rows
 from bothends.stores.rows import BlockedKey, ExternalCallPrimaryKey
 from bothends.testing.clock import earlier, table
-from bothends.testing.conformance.bench import (
-    KEY,
-    LEASE_S,
-    ManualRelay,
-    StoreConformanceBase,
-    Work,
-    added,
-    hash_of,
-    message,
-)
+from bothends.testing.conformance.bench import KEY, LEASE_S, Relays, StoreConformanceBase, Work, added, hash_of, message
 
 ACTOR = AuditActor("operator", "conformance")
 NAME = "shop.stock"
@@ -59,30 +49,20 @@ class OperatorConformance(StoreConformanceBase):
         assert columns == [{part.split()[1] for part in parts if part.startswith("column ")}]
         assert {"consumer", "source", "id"} <= columns[0]
 
-    def test_status_tells_what_waits_in_the_outbox(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
+    def test_status_tells_what_waits_in_the_outbox(self, work: Work, relays: Relays) -> None:
         """Fails: ``bothends status`` and the alarms on it are wrong."""
         relay = relays()
         self.add(work, added("a", "1"), added("b", "2"), added("c", "3", delay=timedelta(days=1)))
-        outbox_status = work.do(status.outbox_status(work.store.admin))
-        assert (outbox_status["waiting"], outbox_status["held"], outbox_status["dead"], outbox_status["delayed"]) == (
-            3,
-            0,
-            0,
-            0,
-        )
-        assert [row["name"] for row in outbox_status["relays"]] == ["conformance"]
+        outbox = work.do(status.outbox_status(work.store.admin))
+        assert (outbox["waiting"], outbox["held"], outbox["dead"], outbox["delayed"]) == (3, 0, 0, 0)
+        assert [row["name"] for row in outbox["relays"]] == ["conformance"]
         relay.fetch()
         a, b, c = (row[SEQ] for row in relay.page.rows)
         assert relay.settle([OutboxRowToHold(a, "retrying"), OutboxRowToHold(b, "dead")], [c])
         self.add(work, added("d", topic="others"))
-        outbox_status = work.do(status.outbox_status(work.store.admin))
-        assert (outbox_status["waiting"], outbox_status["held"], outbox_status["dead"], outbox_status["delayed"]) == (
-            1,
-            1,
-            1,
-            1,
-        )
-        assert [(row["topic"], row["waiting"]) for row in outbox_status["topics"]] == [("orders", 0), ("others", 1)]
+        outbox = work.do(status.outbox_status(work.store.admin))
+        assert (outbox["waiting"], outbox["held"], outbox["dead"], outbox["delayed"]) == (1, 1, 1, 1)
+        assert [(row["topic"], row["waiting"]) for row in outbox["topics"]] == [("orders", 0), ("others", 1)]
         assert relay.publish() == ["d"]
         assert work.do(status.outbox_status(work.store.admin))["waiting"] == 0
         assert work.connection.execute(work.store.admin.backlog()).rows[0][0] == 0
@@ -252,9 +232,8 @@ class PurgeConformance(StoreConformanceBase):
         self.process(work, consumer, "kept")
         with self.admitting(work, consumer, "dead", "open"):
             work.do(inbox.dead_letter(consumer, "", [message("dead", reason="permanent"), message("open", reason="permanent")]))
-        number = next(
-            letter.id for letter in work.do(dead_letters.letters(admin, DeadLetterFilter())) if letter.message_id == "dead"
-        )
+        letters = work.do(dead_letters.letters(admin, DeadLetterFilter()))
+        number = next(letter.id for letter in letters if letter.message_id == "dead")
         work.transact(discard(admin, number, ACTOR))
         for name, column in (("effects", "changed_at"), ("dead_letters", "changed_at"), ("audit", "at")):
             self.age(work, name, column, 40 * DAY_S)
@@ -262,15 +241,8 @@ class PurgeConformance(StoreConformanceBase):
         for id, timeout_s in (("old", -31 * DAY_S), ("new", 1.0)):
             work.do(request_rows.add_request(admin, "shop", id, type="ask", hash=b"h", timeout_s=timeout_s))
         purge.purge_history(work.connection, admin, 30 * DAY_S, purged=removed)
-        assert removed.rows == {
-            "dead letters": 1,
-            "effects": 1,
-            "requests": 1,
-            "audit": 1,
-            "holds": 0,
-            "redrive jobs": 0,
-            "trends": 0,
-        }
+        expected = {"dead letters": 1, "effects": 1, "requests": 1, "audit": 1, "holds": 0, "redrive jobs": 0, "trends": 0}
+        assert removed.rows == expected
         assert work.rows(f"select message_id from {table(work.store, 'effects')}") == [("kept",)]
         assert [letter.message_id for letter in work.do(dead_letters.letters(admin, DeadLetterFilter()))] == ["open"]
 
@@ -283,13 +255,11 @@ class PurgeConformance(StoreConformanceBase):
         for id, reply in (("in time", first), ("in time", EncodedReply("no", 1, b"")), ("late", first)):
             assert work.do(request_rows.record_reply(admin, "shop", id, reply))
         assert not work.do(request_rows.record_reply(admin, "other", "open", first))
-        assert work.do(request_rows.ended_requests(admin, "shop", ["in time", "late", "open"])) == {
-            "in time": first,
-            "late": None,
-        }
+        ended = work.do(request_rows.ended_requests(admin, "shop", ["in time", "late", "open"]))
+        assert ended == {"in time": first, "late": None}
         assert work.do(request_rows.ask_again(admin, "shop", "late", type="ask", hash=b"h", timeout_s=1.0)) == first
 
-    def test_a_given_id_is_free_again_after_its_retention(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
+    def test_a_given_id_is_free_again_after_its_retention(self, work: Work, relays: Relays) -> None:
         """Fails: an id that an application chose is accepted twice although the event was published meanwhile, or is refused
         for ever."""
         self.add(work, added(id="invoice-1"))
@@ -310,10 +280,8 @@ class PurgeConformance(StoreConformanceBase):
         with pytest.raises(OperatorCommandRefused):
             work.transact(consumers.forget(admin, NAME, ACTOR))
         work.transact(consumers.forget(admin, NAME, ACTOR, unhandled=True))
-        with work.transaction():
-            again = work.do(
-                work.store.inbox.register(name=NAME, service="shop", owner="", start_at="earliest", topics=["orders"])
-            )
+        steps = work.store.inbox.register(name=NAME, service="shop", owner="", start_at="earliest", topics=["orders"])
+        again = work.transact(steps)
         assert again.first
         removed = purge.PurgeStatistics()
         purge.purge_forgotten(work.connection, admin, purged=removed)

@@ -15,7 +15,7 @@ from bothends.engine.relay.records import KEY
 from bothends.errors import DuplicateEventId
 from bothends.stores.timers.timer_rows import BATCH_MAX, EVER_S, TimerName
 from bothends.testing.clock import table
-from bothends.testing.conformance.bench import ManualRelay, StoreConformanceBase, Work, added, concerns
+from bothends.testing.conformance.bench import Relays, StoreConformanceBase, Work, added, concerns
 
 _HOUR_S = 3_600.0
 
@@ -36,8 +36,7 @@ class OutboxConformance(StoreConformanceBase):
 
     def test_many_events_are_one_batch_in_order(self, work: Work) -> None:
         """Fails: large lists of events are truncated, or reordered where they are split into several statements."""
-        with work.transaction():
-            work.do(work.store.outbox.add([added(key=str(n)) for n in range(1_203)]))
+        work.transact(work.store.outbox.add([added(key=str(n)) for n in range(1_203)]))
         assert [int(bytes(key)) for (key,) in self.outbox(work, "key")] == list(range(1_203))
 
     def test_a_rolled_back_event_is_not_there(self, work: Work) -> None:
@@ -56,8 +55,7 @@ class OutboxConformance(StoreConformanceBase):
             added(key=None),
             outbox_row(Tombstone("t", key="k"), source="shop", default_topic="orders"),
         ]
-        with work.transaction():
-            work.do(work.store.outbox.add(events))
+        work.transact(work.store.outbox.add(events))
         rows = [
             (key if key is None else bytes(key), body if body is None else bytes(body))
             for key, body in self.outbox(work, "key, body")
@@ -77,8 +75,7 @@ class OutboxConformance(StoreConformanceBase):
     def test_the_lane_depends_on_the_key_alone(self, work: Work) -> None:
         """Fails: two events of one key are published by two relays, out of order."""
         keys = ["a", "é", "a", "é", ""]
-        with work.transaction():
-            work.do(work.store.outbox.add([added(key=key) for key in keys]))
+        work.transact(work.store.outbox.add([added(key=key) for key in keys]))
         lanes_and_keys: list[tuple[int, bytes]] = []
         for number in range(LANES):
             page = work.do(work.store.relay.rows.fetch([OutboxLaneGroupCursor(1 << number, 0, "")], limit=10))
@@ -89,7 +86,7 @@ class OutboxConformance(StoreConformanceBase):
 class ErasureConformance(StoreConformanceBase):
     """Tests of the steps behind ``bothends scheduled`` and ``bothends erase``."""
 
-    def test_unread_events_are_those_that_no_relay_has_recorded(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
+    def test_unread_events_are_those_that_no_relay_has_recorded(self, work: Work, relays: Relays) -> None:
         """Fails: ``bothends scheduled`` misses a delayed event, or offers to cancel one that is published."""
         admin = work.store.admin
         relay = relays()
@@ -101,7 +98,7 @@ class ErasureConformance(StoreConformanceBase):
             assert work.connection.execute(unread).rows == [("unread",)]
 
     @concerns(keeps_published=True)
-    def test_an_erasure_tells_published_rows_from_the_others(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
+    def test_an_erasure_tells_published_rows_from_the_others(self, work: Work, relays: Relays) -> None:
         """Fails: an erasure deletes an unpublished event without ``--unhandled``, or refuses to erase a published one."""
         relay = relays()
         self.add(work, added("published"))
@@ -110,7 +107,7 @@ class ErasureConformance(StoreConformanceBase):
         published, unread = (seq for (seq,) in work.rows(f"select seq from {table(work.store, 'outbox')} order by seq"))
         assert work.do(work.store.erasure.passed_by_relays([published, unread])) == {published}
 
-    def test_a_row_of_the_outbox_can_be_erased(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
+    def test_a_row_of_the_outbox_can_be_erased(self, work: Work, relays: Relays) -> None:
         """Fails: an erased event is published, or takes the next event of its key with it."""
         erasure = work.store.erasure
         relay = relays()
@@ -125,17 +122,14 @@ class ErasureConformance(StoreConformanceBase):
 
 def _set(work: Work, name: str, after_s: float, *, id: str | None = None, latest_s: float | None = None) -> TimerSet:
     """Sets a timer in the caller's transaction. The event's id is the timer's name, unless ``id`` is given."""
-    return work.do(
-        work.store.timers.set(
-            name, added(id or name), RequestedTimerTimes(RelativeOrAbsoluteTime(after_s), RelativeOrAbsoluteTime(latest_s))
-        )
-    )
+    times = RequestedTimerTimes(RelativeOrAbsoluteTime(after_s), RelativeOrAbsoluteTime(latest_s))
+    return work.do(work.store.timers.set(name, added(id or name), times))
 
 
 class TimerConformance(StoreConformanceBase):
     """Tests of ``Store.timers``."""
 
-    def test_due_timers_fire_once_and_in_order(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
+    def test_due_timers_fire_once_and_in_order(self, work: Work, relays: Relays) -> None:
         """Fails: a timer fires early, twice, never, or before one of its key that was due earlier."""
         timers = work.store.timers
         relay = relays()
@@ -158,7 +152,7 @@ class TimerConformance(StoreConformanceBase):
         assert (second.due_at - first.due_at).total_seconds() == pytest.approx(_HOUR_S, abs=1)
         assert [(timer.name, timer.id) for timer in work.do(work.store.timers.first_waiting(10))] == [(("shop", "t"), "new")]
 
-    def test_a_timer_is_either_cancelled_or_fired(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
+    def test_a_timer_is_either_cancelled_or_fired(self, work: Work, relays: Relays) -> None:
         """Fails: a cancelled timer fires, ``cancel`` claims to have stopped one that has fired, or an operator's "run now"
         does nothing."""
         timers = work.store.timers
@@ -191,7 +185,7 @@ class TimerConformance(StoreConformanceBase):
                 _set(work, str(number), 0)
         assert [work.do(work.store.timers.fire()) for _ in range(2)] == [BATCH_MAX, 1]
 
-    def test_a_relay_learns_of_the_next_timer(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
+    def test_a_relay_learns_of_the_next_timer(self, work: Work, relays: Relays) -> None:
         """Fails: timers fire late, or one that the outbox refuses is tried without a pause."""
         timers = work.store.timers
         relay = relays()

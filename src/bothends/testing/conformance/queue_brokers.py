@@ -237,10 +237,8 @@ class QueueConformance:
             publisher.send(0, [*events(topic, 0, 1), Outgoing(topic, b"k0", b"x" * self.too_large, []), *events(topic, 5, 6)])
             failures = reports_of(publisher, 1)[0]
             publisher.abandon()
-            assert {index: (failure.blame, failure.reason) for index, failure in failures.items()} == {
-                1: (Blame.MESSAGE, "too_large"),
-                2: (Blame.MESSAGE, "not_sent"),
-            }
+            reasons = {index: (failure.blame, failure.reason) for index, failure in failures.items()}
+            assert reasons == {1: (Blame.MESSAGE, "too_large"), 2: (Blame.MESSAGE, "not_sent")}
             publish(broker, events(topic, 10, 11))
             assert _numbers(taker.drain(2)) == [0, 10]
 
@@ -379,9 +377,8 @@ class QueueConformance:
             assert (broker.topic(name).state, broker.create_topic(name, 1)) == ("ok", False)
             with closing(Taker(broker, "conformance", name, ordered=False)) as taker:
                 records = taker.drain(3)
-        assert sorted((record.origin.topic, record.key, record.value) for record in records) == [
-            (name, None, b"%d" % n) for n in range(3)
-        ]
+        received = sorted((record.origin.topic, record.key, record.value) for record in records)
+        assert received == [(name, None, b"%d" % n) for n in range(3)]
 
     def test_a_queue_without_order_is_refused(self, broker: Broker) -> None:
         """Fails: a consumer that needs order silently gets none."""

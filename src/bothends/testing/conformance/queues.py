@@ -18,17 +18,10 @@ from bothends.stores.inbox_types import HEADS_BYTES_MAX, NewInboxEntry
 from bothends.stores.rows import BlockedKey, OrderingKey, ParkedOrDeadMessage
 from bothends.stores.steps import Steps
 from bothends.testing.clock import table
-from bothends.testing.conformance.bench import (
-    KEY,
-    LEASE_S,
-    OTHER,
-    StoreConformanceBase,
-    Work,
-    concerns,
-    message,
-    waiting,
-)
+from bothends.testing.conformance.bench import KEY, LEASE_S, OTHER, StoreConformanceBase, Work, concerns, message, waiting
 from bothends.testing.conformance.operators import ACTOR, NAME
+
+Workers = Callable[[], Work]
 
 
 def position_of(parked: ParkedOrDeadMessage) -> int:
@@ -100,9 +93,7 @@ class ParkedMessageConformance(StoreConformanceBase):
             assert head.record() == original.record()
         assert len(work.do(work.store.inbox.heads(consumer, KEY, 2))) == 2
 
-    def test_a_key_is_leased_when_it_is_due_and_to_one_worker(
-        self, work: Work, workers: Callable[[], Work], consumer: int
-    ) -> None:
+    def test_a_key_is_leased_when_it_is_due_and_to_one_worker(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: two workers run the same parked message, or one before its time."""
         self.park(work, consumer, message("m1"), delay_s=300)
         assert self.lease(work, consumer) == []
@@ -112,7 +103,7 @@ class ParkedMessageConformance(StoreConformanceBase):
         assert self.lease(workers(), consumer, "d2") == []
 
     def test_an_expired_lease_is_taken_over_and_fences_its_former_holder(
-        self, work: Work, workers: Callable[[], Work], consumer: int
+        self, work: Work, workers: Workers, consumer: int
     ) -> None:
         """Fails: the keys of a dead worker wait for ever, or a worker that wakes up commits beside its successor."""
         self.park(work, consumer, message("m1"))
@@ -125,7 +116,7 @@ class ParkedMessageConformance(StoreConformanceBase):
             assert not work.do(work.store.inbox.hold(consumer, first))
             assert work.do(work.store.inbox.hold(consumer, second))
 
-    def test_a_renewed_lease_stays(self, work: Work, workers: Callable[[], Work], consumer: int) -> None:
+    def test_a_renewed_lease_stays(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: a message whose handler is slow runs twice side by side."""
         self.park(work, consumer, message("m1"))
         (held,) = self.lease(work, consumer)
@@ -134,7 +125,7 @@ class ParkedMessageConformance(StoreConformanceBase):
         self.forward(work, LEASE_S * 0.6)
         assert self.lease(workers(), consumer, "d2") == []
 
-    def test_a_lease_that_is_given_up_is_free_at_once(self, work: Work, workers: Callable[[], Work], consumer: int) -> None:
+    def test_a_lease_that_is_given_up_is_free_at_once(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: parked messages wait for a lease to run out whenever a worker ends."""
         self.park(work, consumer, message("m1"))
         (held,) = self.lease(work, consumer)
@@ -202,9 +193,7 @@ class ParkedMessageConformance(StoreConformanceBase):
         assert len(self.lease(work, consumer, most=3)) == 2
 
     @concerns(many_writers=True)
-    def test_a_key_is_not_freed_while_a_message_gets_behind_it(
-        self, work: Work, workers: Callable[[], Work], consumer: int
-    ) -> None:
+    def test_a_key_is_not_freed_while_a_message_gets_behind_it(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: a message is parked just as its key is unblocked, so the message never runs."""
         inbox = work.store.inbox
         other = workers()
@@ -229,7 +218,7 @@ class ParkedMessageConformance(StoreConformanceBase):
         assert freed.result() is False
         assert [parked.id for parked in work.do(inbox.heads(consumer, KEY, 10))] == ["m2"]
 
-    def test_a_former_lease_changes_nothing(self, work: Work, workers: Callable[[], Work], consumer: int) -> None:
+    def test_a_former_lease_changes_nothing(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: a worker that was presumed dead wakes up and ends its successor's lease, so a third worker runs the same
         message at the same time."""
         inbox = work.store.inbox
@@ -284,18 +273,15 @@ class ParkedMessageConformance(StoreConformanceBase):
         """Fails: each delivery of one unreadable record makes another dead letter."""
         strange = message("x", source="", offset=5, reason="undecodable")._replace(id="")
         for _ in range(2):
-            with work.transaction():
-                work.do(work.store.inbox.dead_letter(consumer, "", [strange]))
-        with work.transaction():
-            work.do(work.store.inbox.dead_letter(consumer, "", [strange._replace(offset=6)]))
+            work.transact(work.store.inbox.dead_letter(consumer, "", [strange]))
+        work.transact(work.store.inbox.dead_letter(consumer, "", [strange._replace(offset=6)]))
         assert work.count("dead_letters") == 2
 
     def test_a_conflict_leaves_what_was_processed_alone(self, work: Work, consumer: int) -> None:
         """Fails: a second message with an id that is already used makes the first message count as dead, so it runs again."""
         self.process(work, consumer, "m1")
         for _ in range(2):
-            with work.transaction():
-                work.do(work.store.inbox.dead_letter(consumer, "", [message("m1", body=b"other", reason="conflict")]))
+            work.transact(work.store.inbox.dead_letter(consumer, "", [message("m1", body=b"other", reason="conflict")]))
         assert self.state(work, consumer, "m1") == "p"
         assert work.count("dead_letters") == 1
 
@@ -355,8 +341,7 @@ class EntityVersionConformance(StoreConformanceBase):
             work.do(sequences.advance_job(consumer, 60, "every 60"))
             work.do(sequences.advance_job(consumer, 60, "every 5"))
         assert work.do(sequences.job(consumer))[:2] == (60, "every 5")
-        with work.transaction():
-            work.do(sequences.advance(consumer, {JOB: 120}))
+        work.transact(sequences.advance(consumer, {JOB: 120}))
         assert work.do(sequences.job(consumer))[:2] == (120, None)
 
 
@@ -390,7 +375,7 @@ class DeadLetterCauseConformance(StoreConformanceBase):
         assert _counts(work) == {"a": (1, 4), "b": (1, 1)}
 
     @concerns(many_writers=True)
-    def test_workers_do_not_wait_for_each_others_counts(self, workers: Callable[[], Work], consumer: int) -> None:
+    def test_workers_do_not_wait_for_each_others_counts(self, workers: Workers, consumer: int) -> None:
         """Fails: when many messages fail, workers wait for each other's handlers, or deadlock."""
         first = workers()
         second = workers()
@@ -401,12 +386,11 @@ class DeadLetterCauseConformance(StoreConformanceBase):
                 work.do(_die(work, consumer, cause, f"m{n}"))
         assert _counts(first) == {"a": (3, 3), "b": (2, 2)}
         first.transact(_die(first, consumer, "a", "last"))
-        assert first.rows(f"select letters from {table(first.store, 'dead_counts')} where hour = 0 and fingerprint = 'a'") == [
-            (4,)
-        ]
+        rows = first.rows(f"select letters from {table(first.store, 'dead_counts')} where hour = 0 and fingerprint = 'a'")
+        assert rows == [(4,)]
 
     @concerns(many_writers=True)
-    def test_a_transaction_gives_way(self, workers: Callable[[], Work]) -> None:
+    def test_a_transaction_gives_way(self, workers: Workers) -> None:
         """Fails: a redrive job that waits for one handler keeps the keys of its whole batch locked."""
         first = workers()
         second = workers()

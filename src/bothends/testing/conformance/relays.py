@@ -12,17 +12,8 @@ from bothends.core.lanes import LANES, lane
 from bothends.core.relay_rules import BODY_MAX, DELAYED, PAGE_BYTES, TOO_LARGE, OutboxRowToHold
 from bothends.engine.relay.records import BODY, FLAG, SEQ
 from bothends.stores.meta import IDENTITY
-from bothends.testing.conformance.bench import (
-    RELAY_LEASE_S,
-    ManualRelay,
-    StoreConformanceBase,
-    Work,
-    added,
-    concerns,
-    waiting,
-)
+from bothends.testing.conformance.bench import RELAY_LEASE_S, Relays, StoreConformanceBase, Work, added, concerns, waiting
 
-Relays = Callable[..., ManualRelay]
 Workers = Callable[[], Work]
 
 

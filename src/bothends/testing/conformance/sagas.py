@@ -107,9 +107,8 @@ class SagaConformance(StoreConformanceBase):
         other = workers()
         work.connection.begin()
         saved = _save(work, consumer, "a", _FINISHED)
-        with waiting(
-            other, lambda: other.transact(instance_rows.lock_or_add(other.store.admin, consumer, {"a": "other"}))
-        ) as second:
+        steps = instance_rows.lock_or_add(other.store.admin, consumer, {"a": "other"})
+        with waiting(other, lambda: other.transact(steps)) as second:
             work.connection.commit()
         assert [(row.id, row.record) for row in second.result()] == [(saved.id, saved.record)]
 

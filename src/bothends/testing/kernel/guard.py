@@ -156,9 +156,8 @@ class SeccompGuard:
     def _install(self, pipe: tuple[int, int]) -> None:
         descriptors = unseen_descriptors()
         if len(descriptors) > _DESCRIPTORS_MAX:
-            raise seccomp.SeccompUnavailable(
-                f"the kernel's guard watches at most {_DESCRIPTORS_MAX} open connections and files"
-            )
+            reason = f"the kernel's guard watches at most {_DESCRIPTORS_MAX} open connections and files"
+            raise seccomp.SeccompUnavailable(reason)
         token = ctypes.create_string_buffer(os.urandom(16))
         setup = {
             "process": os.getpid(),
@@ -215,10 +214,10 @@ class SeccompGuard:
                 self._send("own", [path])
         elif event != "sqlite3.connect":
             self._send("seen", encoded_paths)
-        elif b"mode=memory" not in encoded_paths[0] and (file := sqlite_file(os.fsdecode(encoded_paths[0]))) not in (
-            "",
-            ":memory:",
-        ):
+        elif b"mode=memory" not in encoded_paths[0]:
+            file = sqlite_file(os.fsdecode(encoded_paths[0]))
+            if file in ("", ":memory:"):
+                return
             path = os.fsencode(os.path.realpath(file))
             self._send("own", [path + ending for ending in _SQLITE_ENDINGS[: 2 if b"mode=ro" in encoded_paths[0] else None]])
 
