@@ -217,16 +217,9 @@ class AlertMonitor:
 def _outbox_alerts(outbox: OutboxStatus, settings: Settings) -> Iterator[_HealthFindingAlert]:
     behind = outbox["relays"] and outbox["in_log_bytes"] is None and (outbox["oldest_age_s"] or 0) > _BACKLOG_S
     if behind and (what := _describe_slow_backlog(outbox["waiting"], outbox["drain_s"], settings)):
-        yield _HealthFindingAlert(
-            HealthFinding(
-                f"outbox {outbox['name']}",
-                what,
-                "start more relays, or see why the broker is slow",
-                "slow_drain",
-                outbox["oldest_age_s"],
-            ),
-            settings.alert_after_s,
-        )
+        fix = "start more relays, or see why the broker is slow"
+        finding = HealthFinding(f"outbox {outbox['name']}", what, fix, "slow_drain", outbox["oldest_age_s"])
+        yield _HealthFindingAlert(finding, settings.alert_after_s)
 
 
 def _consumer_alerts(consumer: ConsumerStatus, settings: Settings) -> Iterator[_HealthFindingAlert]:
@@ -237,9 +230,8 @@ def _consumer_alerts(consumer: ConsumerStatus, settings: Settings) -> Iterator[_
             task = "" if cause["name"] == cause["type"] else f" in {cause['name']}"
             what = f"{amount(cause['count'], 'dead letter')} of a new cause{task}: {cause['error'][:200] or cause['reason']}"
             fix = f"`bothends dead list --consumer {name} --fingerprint {cause['fingerprint']}`"
-            yield _HealthFindingAlert(
-                HealthFinding(name, what, fix, "new_cause", cause["oldest_age_s"], *contacts), 0, cause["fingerprint"]
-            )
+            finding = HealthFinding(name, what, fix, "new_cause", cause["oldest_age_s"], *contacts)
+            yield _HealthFindingAlert(finding, 0, cause["fingerprint"])
     is_working = consumer["worker_alive"] and not consumer["paused"]
     if is_working and (what := _describe_slow_backlog(consumer["lag"], consumer["drain_s"], settings)):
         # If no rate is known, a single long handler may be running. So the alert fires only after ``alert_drain_s`` itself has

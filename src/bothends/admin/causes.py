@@ -41,9 +41,8 @@ def causes(admin: AdminSteps, wanted: DeadLetterFilter = _OPEN, limit: int = 100
     if not largest:
         return []
     next_hour = int(largest[0].counted_at_s // 3600) + 1
-    trends = yield from cause_rows.trends(
-        admin, [counted.cause for counted in largest], range(next_hour - TREND_HOURS, next_hour)
-    )
+    hours = range(next_hour - TREND_HOURS, next_hour)
+    trends = yield from cause_rows.trends(admin, [counted.cause for counted in largest], hours)
     rows = []
     for counted in largest:
         # There is no example if the cause's last dead letter was closed a moment ago.
@@ -147,9 +146,8 @@ def hold(admin: AdminSteps, consumer: str, fingerprint: str, until: datetime, ac
             f"`bothends dead list --group fingerprint` shows the causes"
         )
     if (yield from cause_rows.save_hold(admin, cause, note=actor.reason, by=actor.by, until_s=until.timestamp())):
-        yield from audit(
-            admin, actor, "dead hold", f"cause {fingerprint}", {"consumer": consumer, "until": _moment(until.timestamp())}
-        )
+        detail = {"consumer": consumer, "until": _moment(until.timestamp())}
+        yield from audit(admin, actor, "dead hold", f"cause {fingerprint}", detail)
 
 
 def release(admin: AdminSteps, consumer: str, fingerprint: str, actor: AuditActor) -> Steps[bool]:

@@ -356,9 +356,8 @@ class AdminSession:
         answer, or if the consumer belongs to another application."""
         if (declared := self.declared(consumer)) is not None:
             return self.broker_or_none(declared.service)
-        return next(
-            (self.broker_or_none(service) for service in self.app.services if consumer.startswith(self.prefix(service))), None
-        )
+        owners = (service for service in self.app.services if consumer.startswith(self.prefix(service)))
+        return next(map(self.broker_or_none, owners), None)
 
     def consumer(self, name: str) -> tuple[Service, str]:
         """Returns the service of a consumer, and the consumer's full name with the group prefix.

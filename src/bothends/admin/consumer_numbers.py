@@ -4,20 +4,10 @@ import math
 from collections.abc import Collection, Sequence
 
 from bothends.admin import causes, troubles
-from bothends.admin.status_types import (
-    ConsumerNumbers,
-    ExclusiveRun,
-    LoopStatus,
-    LostTopic,
-)
+from bothends.admin.status_types import ConsumerNumbers, ExclusiveRun, LoopStatus, LostTopic
 from bothends.core.display import at_least, capped_names, rounded
 from bothends.service import Consumer
-from bothends.stores.consumers import (
-    WORKER_GONE_S,
-    applications,
-    recorded,
-    seen,
-)
+from bothends.stores.consumers import WORKER_GONE_S, applications, recorded, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import audit_log, consumer_counts, start_markers
 from bothends.stores.operations.audit_log import last_pause
@@ -99,10 +89,7 @@ def _numbers_of(
         "outages": (yield from outage_rows.read_status(admin, row.id)),
         "progress_age_s": None if progress_s == math.inf else rounded(progress_s),
         "start_ages_s": [rounded(age) for age in starts.values() if age < progress_s],
-        "troubles": [
-            *troubles.present(reported, names, row.seen_age_s),
-            *(yield from troubles.crashes(admin, row.id)),
-        ],
+        "troubles": [*troubles.present(reported, names, row.seen_age_s), *(yield from troubles.crashes(admin, row.id))],
         "capped": [],
     }
     numbers["capped"] = capped_names(numbers)

@@ -98,12 +98,11 @@ def unread_retries(console: AdminSession, service: Service, row: StoredConsumer)
         lags = broker.lag(note.group, existing) if (existing := list(broker.topic_ids(topics))) else []
     except (ConfigError, PublishError):
         return {"retries": None}
-    return {
-        "retries": sum(
-            lag._replace(position=max(lag.position, note.positions.get(f"{lag.topic}:{lag.partition}", -1))).unread
-            for lag in lags
-        )
-    }
+    unread = 0
+    for lag in lags:
+        taken_over = note.positions.get(f"{lag.topic}:{lag.partition}", -1)
+        unread += lag._replace(position=max(lag.position, taken_over)).unread
+    return {"retries": unread}
 
 
 def unhandled_work(name: str, counts: Mapping[str, int | None], owed: Mapping[FutureWorkCountKey, int]) -> str | None:

@@ -91,12 +91,8 @@ def _compared(
         service = events[event].name
         _ask(ConfluentRegistryClient(app.settings[service].registry_url), contract, event, event.topic or f"{service}.events")
     for reader in readers:
-        incompatibilities = breaks(
-            json_schema(event.cls), json_schema(reader.cls), SchemaCompatibilityMode.BACKWARD, event.version
-        )
-        contract.breaks += [
-            f"{_name(reader)} cannot read {_name(event)}: it {incompatibility}" for incompatibility in incompatibilities
-        ]
+        found = breaks(json_schema(event.cls), json_schema(reader.cls), SchemaCompatibilityMode.BACKWARD, event.version)
+        contract.breaks += [f"{_name(reader)} cannot read {_name(event)}: it {phrase}" for phrase in found]
     return contract
 
 

@@ -50,14 +50,10 @@ def examine(console: AdminSession, service: str | None, outage_s: float) -> Exam
     """Returns the configuration risks of each database, broker, topic and consumer; the list may be empty. Topics must keep
     their events for ``outage_s`` seconds. An unreachable server is reported as an error, and the others are still examined."""
     app = console.app
-    examined: Examined = {
-        "settings": [
-            ConfigurationRisk(
-                "warning", "unknown-variable", f"{name} sets nothing", "correct its name; `bothends config` lists the settings"
-            )
-            for name in unknown_variables(app.services)
-        ]
-    }
+    examined: Examined = {"settings": []}
+    for name in unknown_variables(app.services):
+        fix = "correct its name; `bothends config` lists the settings"
+        examined["settings"].append(ConfigurationRisk("warning", "unknown-variable", f"{name} sets nothing", fix))
     brokers: dict[str, Broker] = {}
     for chosen in app.chosen(service):
         settings = app.settings[chosen.name]
@@ -141,26 +137,19 @@ def _database_risks(database: AdminDatabase) -> Iterator[ConfigurationRisk]:
         yield _error("schema-version", ConfigError(f"the database {problem}"))
         return
     if shape.version > shape.latest:  # a later release may have replaced indexes and triggers
-        yield ConfigurationRisk(
-            "warning",
-            "schema-version",
-            f"the tables have version {shape.version}, and bothends knows {shape.latest}",
-            "upgrade bothends; until then it runs on them, but cannot check them for changes",
-        )
+        what = f"the tables have version {shape.version}, and bothends knows {shape.latest}"
+        fix = "upgrade bothends; until then it runs on them, but cannot check them for changes"
+        yield ConfigurationRisk("warning", "schema-version", what, fix)
         return
     changes = database.ask(schema_detection.missing(database.store.admin))
     for line in changes:
-        yield ConfigurationRisk(
-            "error", "schema-drift", line, "undo the change; `bothends schema sql` prints the original statements"
-        )
+        fix = "undo the change; `bothends schema sql` prints the original statements"
+        yield ConfigurationRisk("error", "schema-drift", line, fix)
     # The counts no longer match the dead letters after a data-only restore, or after the triggers were missing for a while.
     if not changes and database.ask(cause_rows.counts_are_wrong(database.store.admin)):
-        yield ConfigurationRisk(
-            "error",
-            "dead-counts",
-            "the counts of dead letters are wrong, so pages and alerts can miss some",
-            f"stop the workers, and run `{cause_rows.recount_script(database.store.admin)}`",
-        )
+        what = "the counts of dead letters are wrong, so pages and alerts can miss some"
+        fix = f"stop the workers, and run `{cause_rows.recount_script(database.store.admin)}`"
+        yield ConfigurationRisk("error", "dead-counts", what, fix)
 
 
 def _reads_avro(consumer: Consumer) -> bool:
@@ -177,23 +166,19 @@ def _registry_risks(registry: ConfluentRegistryClient) -> Iterator[Configuration
 def _of_topic(broker: Broker, topic: str, outage_s: float) -> Iterator[ConfigurationRisk]:
     state = broker.topic(topic)
     if state.state == "missing":
-        consequence = (
-            ", so outbox_keep= cannot send its manifests, and nothing is verified" if topic.endswith(manifests.SUFFIX) else ""
-        )
-        yield ConfigurationRisk("error", "topic", f"it does not exist{consequence}", "run `bothends topics create`")
+        what = "it does not exist"
+        if topic.endswith(manifests.SUFFIX):
+            what += ", so outbox_keep= cannot send its manifests, and nothing is verified"
+        yield ConfigurationRisk("error", "topic", what, "run `bothends topics create`")
     elif state.state != "ok":
-        yield ConfigurationRisk(
-            "error", "topic", f"it cannot be used: {state.detail}", "check its brokers and your access rights"
-        )
+        what = f"it cannot be used: {state.detail}"
+        yield ConfigurationRisk("error", "topic", what, "check its brokers and your access rights")
     elif queue_of(topic) is None:
         keep_s = broker.window(topic).keep_s
         if keep_s is not None and keep_s < outage_s:
-            yield ConfigurationRisk(
-                "warning",
-                "retention",
-                f"it keeps events for {keep_s / 3600:.3g} h, so a consumer that is down for longer loses them",
-                f"raise its retention to {outage_s / 3600:g} h, or name the longest outage you expect with --outage",
-            )
+            what = f"it keeps events for {keep_s / 3600:.3g} h, so a consumer that is down for longer loses them"
+            fix = f"raise its retention to {outage_s / 3600:g} h, or name the longest outage you expect with --outage"
+            yield ConfigurationRisk("warning", "retention", what, fix)
         yield from broker.risks(topic)
 
 
@@ -201,13 +186,9 @@ def _manifest_queue_risks(console: AdminSession, consumer: Consumer) -> Iterator
     for queue in queues.manifest_queues(console, consumer.service.name):
         if queue.consumer is consumer and ((state := queue.queues.state(queue.group, queue.topic)) is None or state.broken):
             what = f"it has no queue for {queue.topic}" if state is None else f"{state.name} is broken ({state.broken})"
+            fix = "run `bothends topics create`" if state is None else "`bothends topics resources` shows what it needs"
             # Only a warning: the consumer's events still arrive, and another application may have turned the manifests on.
-            yield ConfigurationRisk(
-                "warning",
-                "manifest-queue",
-                f"{what}, so it would not notice a lost event",
-                "run `bothends topics create`" if state is None else "`bothends topics resources` shows what it needs",
-            )
+            yield ConfigurationRisk("warning", "manifest-queue", f"{what}, so it would not notice a lost event", fix)
 
 
 def _stop_timeout_risks(consumer: Consumer, stop_timeout_s: float) -> Iterator[ConfigurationRisk]:
@@ -237,25 +218,19 @@ def _stop_timeout_risks(consumer: Consumer, stop_timeout_s: float) -> Iterator[C
 
 def _consumer_risks(consumer: Consumer, broker: Broker | None) -> Iterator[ConfigurationRisk]:
     if not consumer.handlers:
-        yield ConfigurationRisk(
-            "error", "no-handler", "it has no handler", "name the handlers' module in Service(..., include=[...])"
-        )
+        fix = "name the handlers' module in Service(..., include=[...])"
+        yield ConfigurationRisk("error", "no-handler", "it has no handler", fix)
     for handler in consumer.handlers.values():
         try:
             check_upcasters(handler.event)
         except ConfigError as error:
             yield _error("upcaster", error)
     if not consumer.owner and not consumer.built_in:
-        yield ConfigurationRisk(
-            "warning", "owner", "it has no owner, so its alerts name no team", 'add owner="your-team" to the consumer'
-        )
+        fix = 'add owner="your-team" to the consumer'
+        yield ConfigurationRisk("warning", "owner", "it has no owner, so its alerts name no team", fix)
     if consumer.at_most_once:
-        yield ConfigurationRisk(
-            "warning",
-            "at-most-once",
-            "it acknowledges before it handles, so a crash loses messages",
-            "remove at_most_once=True, unless these messages may be lost",
-        )
+        fix = "remove at_most_once=True, unless these messages may be lost"
+        yield ConfigurationRisk("warning", "at-most-once", "it acknowledges before it handles, so a crash loses messages", fix)
     if broker is not None and all(broker.topic(topic).state == "ok" for topic in consumer.topics):
         try:
             keep_of(consumer, broker)

@@ -90,9 +90,8 @@ def _of_consumer(console: AdminSession, status: ConsumerStatus, history: StatusH
         return
     most = console.app.settings[declared.service.name].parked_max
     if (parks := history.growth_per_s("parked", name) or 0) > 0 and status["parked"] < most:
-        yield TimeToLimitForecast(
-            name, f"it stops taking new messages, at {most:,} parked ones (parked_max)", (most - status["parked"]) / parks
-        )
+        what = f"it stops taking new messages, at {most:,} parked ones (parked_max)"
+        yield TimeToLimitForecast(name, what, (most - status["parked"]) / parks)
     if status["lag"] and (grows := history.growth_per_s("lag", name) or 0) > 0:
         try:
             windows = [console.answering_broker(declared.service).window(topic) for topic in status["topics"]]

@@ -5,13 +5,7 @@ from collections.abc import Sequence
 from typing import Literal, NamedTuple, Self
 
 from bothends.admin.hooks import ConsumerProblem, StatusHooks
-from bothends.admin.status_types import (
-    AppStatus,
-    ConsumerNumbers,
-    ConsumerStatus,
-    Finding,
-    OutboxNumbers,
-)
+from bothends.admin.status_types import AppStatus, ConsumerNumbers, ConsumerStatus, Finding, OutboxNumbers
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.display import amount, size
 from bothends.core.sources import ON_THE_WAY, poll_reason_of
@@ -295,11 +289,8 @@ def of_consumer(status: ConsumerStatus, problems: Sequence[ConsumerProblem] = ()
 def _no_worker(name: str, status: ConsumerStatus) -> list[HealthFinding]:
     """Finds messages that wait, or may wait, while no worker is alive."""
     results = []
-    waiting = (
-        (status["lag"] or 0)
-        + status.get("waiting", 0)
-        + (0 if status["held_keys"] == status["parked_keys"] else status["parked"])
-    )
+    parked = 0 if status["held_keys"] == status["parked_keys"] else status["parked"]
+    waiting = (status["lag"] or 0) + status.get("waiting", 0) + parked
     if waiting and not status["worker_alive"]:
         waits = amount(waiting, "message waits", "messages wait")
         seen_age_s = status["worker_seen_age_s"]

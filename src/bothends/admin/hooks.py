@@ -92,11 +92,10 @@ class CompositeStatusHooks(StatusHooks):
         consumers: Sequence[tuple[ConsumerStatus, AdminDatabase]],
         outboxes: Sequence[AdminDatabase],
     ) -> dict[str, str]:
-        return {
-            place: why
-            for feature in self._features
-            for place, why in feature.add_troubles(console, consumers, outboxes).items()
-        }
+        places: dict[str, str] = {}
+        for feature in self._features:
+            places |= feature.add_troubles(console, consumers, outboxes)
+        return places
 
     def problems(self, consumer: ConsumerStatus) -> list[ConsumerProblem]:
         return [problem for feature in self._features for problem in feature.problems(consumer)]

@@ -83,13 +83,7 @@ def _find(admin: AdminSteps, consumer: str, key: bytes, topic: str | None, *, lo
 
 
 def show(
-    admin: AdminSteps,
-    consumer: str,
-    key: bytes,
-    *,
-    topic: str | None = None,
-    limit: int = 100,
-    lock: bool = False,
+    admin: AdminSteps, consumer: str, key: bytes, *, topic: str | None = None, limit: int = 100, lock: bool = False
 ) -> Steps[dict[str, Any]]:
     """Returns one key: its first ``limit`` messages, how many are ``parked``, and the open dead letters that hold it."""
     waiting_key = yield from _find(admin, consumer, key, topic, lock=lock)
@@ -114,12 +108,10 @@ def retry(admin: AdminSteps, consumer: str, key: bytes, actor: AuditActor, *, to
     if redriven is not None:
         yield from redrive(admin, redriven, actor)
     yield from key_rows.resume_key(admin, waiting_key.queue)
-    yield from outage_rows.probe_with(
-        admin, waiting_key.queue.consumer, OrderingKey(waiting_key.queue.topic, waiting_key.queue.keyed, queue_key(key))
-    )
-    yield from audit(
-        admin, actor, "keys retry", f"key {shown(key)} of {consumer}", {"topic": waiting_key.queue.topic, "redriven": redriven}
-    )
+    ordering_key = OrderingKey(waiting_key.queue.topic, waiting_key.queue.keyed, queue_key(key))
+    yield from outage_rows.probe_with(admin, waiting_key.queue.consumer, ordering_key)
+    detail = {"topic": waiting_key.queue.topic, "redriven": redriven}
+    yield from audit(admin, actor, "keys retry", f"key {shown(key)} of {consumer}", detail)
     return "due now" if redriven is None else f"dead letter {redriven} redriven, due now"
 
 
@@ -178,19 +170,11 @@ def skip(
             yield from key_rows.end_lease(admin, waiting_key.queue)
             yield from key_rows.void_markers(admin, crashed)  # Otherwise these crashes would count against a redrive.
             moved = yield from _give_up(admin, waiting_key.queue, head)
-            output = [
-                f"its first message is dead letter {moved} now",
-                (yield from answer(admin, moved, receiver, _SKIPPED)),
-                *output,
-            ]
+            answered = yield from answer(admin, moved, receiver, _SKIPPED)
+            output = [f"its first message is dead letter {moved} now", answered, *output]
     yield from key_rows.resume_key(admin, waiting_key.queue)
-    yield from audit(
-        admin,
-        actor,
-        "keys skip",
-        f"key {shown(key)} of {consumer}",
-        {"topic": waiting_key.queue.topic, "dead_letter": moved, "held_by": waiting_key.held_by},
-    )
+    detail = {"topic": waiting_key.queue.topic, "dead_letter": moved, "held_by": waiting_key.held_by}
+    yield from audit(admin, actor, "keys skip", f"key {shown(key)} of {consumer}", detail)
     return "; ".join(filter(None, output))
 
 
@@ -251,19 +235,14 @@ def replace(
     yield from key_rows.replace_body(admin, waiting_key.queue, head.position, body)
     yield from key_rows.end_lease(admin, waiting_key.queue)
     yield from key_rows.resume_key(admin, waiting_key.queue)
-    yield from audit(
-        admin,
-        actor,
-        "keys replace",
-        f"key {shown(key)} of {consumer}",
-        {
-            "topic": waiting_key.queue.topic,
-            "message_id": head.id,
-            "source": head.source,
-            "hash": bytes(head.hash).hex(),
-            "edited_hash": content_hash(body).hex(),
-        },
-    )
+    detail = {
+        "topic": waiting_key.queue.topic,
+        "message_id": head.id,
+        "source": head.source,
+        "hash": bytes(head.hash).hex(),
+        "edited_hash": content_hash(body).hex(),
+    }
+    yield from audit(admin, actor, "keys replace", f"key {shown(key)} of {consumer}", detail)
     return f"{head.id} has its new body, due now"
 
 

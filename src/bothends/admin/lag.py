@@ -18,11 +18,7 @@ from bothends.engine.repairs.audit import consumer_row
 from bothends.engine.repairs.topic_records import has_unread
 from bothends.errors import BothendsError, PositionLost, PublishError
 from bothends.service import Consumer
-from bothends.stores.consumers import (
-    SEEN_MAX,
-    STALLED_S,
-    band_readers_are_gone,
-)
+from bothends.stores.consumers import SEEN_MAX, STALLED_S, band_readers_are_gone
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import HealthProblem, backlog_old
@@ -71,11 +67,8 @@ def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFindi
     started = consumer["worker_seen_age_s"] is not None
     try:
         partitions = broker.lag(consumer["group"], consumer["topics"])
-        gaps = [
-            gap
-            for topic in consumer["topics"]
-            if (gap := _describe_missing_partitions(broker, topic, partitions, needed=started))
-        ]
+        descriptions = [_describe_missing_partitions(broker, topic, partitions, needed=started) for topic in consumer["topics"]]
+        gaps = [gap for gap in descriptions if gap]
     except BothendsError as error:
         unknown.append(unreachable(name, f"the lag is unknown: {error}"))
         return
@@ -100,9 +93,8 @@ def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFindi
     # How many workers can share the lag: a partition has one reader, a queue any number.
     consumer["lag_shares"] = sum(min(1, lag) if queue_of(topic) is None else lag for topic, lag in lags)
     try:
-        _add_drain_time_and_stall(
-            consumer, patience_s, partial(_waited_s, broker, partitions), has_ages=not any(map(queue_of, consumer["topics"]))
-        )
+        has_ages = not any(map(queue_of, consumer["topics"]))
+        _add_drain_time_and_stall(consumer, patience_s, partial(_waited_s, broker, partitions), has_ages=has_ages)
         consumer["troubles"] += map(troubles.as_json, _expiring_topics(broker, partitions))
     except (PublishError, PositionLost) as error:
         unknown.append(unreachable(name, f"its next record cannot be read: {error}"))

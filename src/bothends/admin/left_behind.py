@@ -124,9 +124,8 @@ def left_by(
     types = database.ask(functions_of(database.store.admin, row.id))  # Empty if an early release has run the consumer.
     own_work = Counter({work: count for work, count in owed[database].items() if work.consumer == row.id})
     events = _without_handler(console, owed).items()
-    return own_work + Counter(
-        {work: count for work, count in events if work.topic in row.topics and (work.type in types or not types)}
-    )
+    own_events = {work: count for work, count in events if work.topic in row.topics and (work.type in types or not types)}
+    return own_work + Counter(own_events)
 
 
 def stranded(console: AdminSession, gone: Collection[str], owed: OwedByDatabase) -> list[HealthFinding]:
@@ -136,11 +135,8 @@ def stranded(console: AdminSession, gone: Collection[str], owed: OwedByDatabase)
     left = {row.name: left_by(console, database, row, owed) for database, row in rows}
     queues = {consumer.service.name for consumer in console.app.declared() if consumer.fed_by_service}
     for item, count in _without_handler(console, owed).items():
-        if (
-            item.type == TASK_TYPE
-            and item.topic.partition(".")[0] in queues
-            and not any(item in counts for counts in left.values())
-        ):
+        is_queued_task = item.type == TASK_TYPE and item.topic.partition(".")[0] in queues
+        if is_queued_task and not any(item in counts for counts in left.values()):
             left.setdefault(item.topic, Counter())[item] = count
     return [
         HealthFinding(name, f"it is not declared, but is still owed at least {describe_owed(work)}", REMEDY, "work_stranded")

@@ -6,12 +6,7 @@ import time
 from datetime import datetime
 
 from bothends.admin import troubles
-from bothends.admin.status_types import (
-    DebeziumStatus,
-    OutboxCounts,
-    OutboxNumbers,
-    TopicStatus,
-)
+from bothends.admin.status_types import DebeziumStatus, OutboxCounts, OutboxNumbers, TopicStatus
 from bothends.core.capacity import drain_s, rate_per_s
 from bothends.core.display import at_least, capped_names, rounded
 from bothends.stores.contract import AdminSteps

@@ -109,58 +109,43 @@ def purge(
     """Purges one service's expired rows: inboxes, caller-supplied event ids, and history. ``keeps`` maps each consumer's full
     name to its result of ``keep_of``. ``retentions`` is the result of ``retentions_beside``."""
     known = run(recorded(admin.table), connection)
-    _batches(connection, admin, "results of tasks", purged, keep_going, partial(purge_rows.delete_task_results, admin))
+
+    def remove(what: str, delete: _Delete) -> None:
+        _batches(connection, admin, what, purged, keep_going, delete)
+
+    remove("results of tasks", partial(purge_rows.delete_task_results, admin))
     # This check reads inbox rows, so it must run before the inbox is purged.
     _batches(connection, admin, "", PurgeStatistics(), keep_going, partial(tasks.check_due, admin, lost_s=_LOST_S))
     sagas = run(operations.find_consumers(admin), connection) if keeps else set()
     for name, keep_s in keeps.items():
         if keep_s is not None and (row := by_name(known, name)) is not None:
-            purge_inbox(
-                connection, admin, row.id, name, keep_s, grace_s=settings.purge_grace_s, purged=purged, keep_going=keep_going
-            )
-            dropped = partial(purge_rows.delete_dropped, admin, consumer=row.id)
-            _batches(connection, admin, "dropped events", purged, keep_going, dropped)
+            grace_s = settings.purge_grace_s
+            purge_inbox(connection, admin, row.id, name, keep_s, grace_s=grace_s, purged=purged, keep_going=keep_going)
+            remove("dropped events", partial(purge_rows.delete_dropped, admin, consumer=row.id))
             if row.id in sagas:
                 topics = run(purge_rows.unsettled_topics(admin, row.id), connection).union(row.topics)
-                closed = partial(purge_rows.delete_sagas, admin, consumer=row.id, topics=topics)
-                _batches(connection, admin, "sagas", purged, keep_going, closed)
-    _batches(connection, admin, "expired inbox rows", purged, keep_going, partial(purge_rows.delete_expired_inbox_rows, admin))
+                remove("sagas", partial(purge_rows.delete_sagas, admin, consumer=row.id, topics=topics))
+    remove("expired inbox rows", partial(purge_rows.delete_expired_inbox_rows, admin))
     purge_kept(connection, admin, purged=purged, keep_going=keep_going)
     purged.rows["outbox tables"] += sum(name.startswith("outbox") for name in run(admin.free_outbox(), connection))
     _batches(connection, admin, "", PurgeStatistics(), keep_going, partial(scheduled_rows.delete_withdrawn, admin))
     stored = in_transaction(connection, partial(record, admin, retentions))
-    own_retention = stored[settings.service]
+    own = stored[settings.service]
     all_retentions = list(stored.values())
     # A service that has not stored its retention yet may have the longest.
     all_stored = all(consumer.service in stored for consumer in known if consumer.service)
-    same_source = [retention for retention in all_retentions if retention.source == own_retention.source]
+    same_source = [retention for retention in all_retentions if retention.source == own.source]
 
-    def remove(what: str, delete: _Delete) -> None:
-        _batches(connection, admin, what, purged, keep_going, delete)
-
-    for source, sharing in [(own_retention.source, same_source), *([(None, all_retentions)] if all_stored else [])]:
-        purge_given_ids(
-            connection,
-            admin,
-            max(retention.given_ids_s for retention in sharing),
-            source=source,
-            purged=purged,
-            keep_going=keep_going,
-        )
+    for source, sharing in [(own.source, same_source), *([(None, all_retentions)] if all_stored else [])]:
+        given_ids_s = max(retention.given_ids_s for retention in sharing)
+        purge_given_ids(connection, admin, given_ids_s, source=source, purged=purged, keep_going=keep_going)
         if history:
             history_s = max(retention.history_s for retention in sharing)
             remove("requests", partial(purge_rows.delete_requests, admin, keep_s=history_s, source=source))
     if history:
-        remove(
-            "dead letters",
-            partial(purge_rows.delete_dead_letters, admin, keep_s=own_retention.history_s, service=own_retention.service),
-        )
-        remove(
-            "effects", partial(purge_rows.delete_effects, admin, keep_s=own_retention.history_s, service=own_retention.service)
-        )
-        remove(
-            "probes", partial(purge_rows.delete_probes, admin, keep_s=own_retention.history_s, service=own_retention.service)
-        )
+        remove("dead letters", partial(purge_rows.delete_dead_letters, admin, keep_s=own.history_s, service=own.service))
+        remove("effects", partial(purge_rows.delete_effects, admin, keep_s=own.history_s, service=own.service))
+        remove("probes", partial(purge_rows.delete_probes, admin, keep_s=own.history_s, service=own.service))
         longest_s = max(retention.history_s for retention in all_retentions) if all_stored else None
         purge_history(connection, admin, longest_s, purged=purged, keep_going=keep_going)
 
@@ -232,11 +217,7 @@ def purge_history(
 
 
 def purge_forgotten(
-    connection: Connection,
-    admin: AdminSteps,
-    *,
-    purged: PurgeStatistics,
-    keep_going: Callable[[], bool] = _always,
+    connection: Connection, admin: AdminSteps, *, purged: PurgeStatistics, keep_going: Callable[[], bool] = _always
 ) -> None:
     """Removes every row of the consumers that ``consumers forget`` has marked, and then the consumers."""
     for consumer in [consumer for consumer in run(recorded(admin.table), connection) if not consumer.service]:
@@ -264,12 +245,7 @@ def purge_given_ids(
 
 
 def _batches(
-    connection: Connection,
-    admin: AdminSteps,
-    what: str,
-    purged: PurgeStatistics,
-    keep_going: Callable[[], bool],
-    make: _Delete,
+    connection: Connection, admin: AdminSteps, what: str, purged: PurgeStatistics, keep_going: Callable[[], bool], make: _Delete
 ) -> None:
     limit = _BATCH_FIRST
     while keep_going():

@@ -141,11 +141,8 @@ def resources(console: AdminSession, service: str | None, note: Callable[[str], 
         if broker.features.positions or (queues := queues_for(broker, topic)) is None:
             raise ConfigError(f"the broker of {owner.name} needs only its topics, which `bothends topics check` lists")
         groups = [console.group(consumer) for consumer in owner.consumers.values() if topic in consumer.topics]
-        groups += [
-            group_for(console.group(consumer))
-            for consumer in console.app.declared(service)
-            if topic in manifest_topics(consumer)
-        ]
+        verifying = (consumer for consumer in console.app.declared(service) if topic in manifest_topics(consumer))
+        groups += [group_for(console.group(consumer)) for consumer in verifying]
         required += [new for new in queues.resources(topic, groups) if new not in required] if use.needed else []
     planned = {topic for _, topic, _ in in_use(console, service, lambda _: None)}
     try:
@@ -223,12 +220,10 @@ def risks(consumer: Consumer, group: Callable[[], str], broker: Broker, outage_s
 def _unread_queue_risks(consumer: Consumer, group: str, broker: Broker) -> Iterator[ConfigurationRisk]:
     notes: list[str] = []
     for topic, state in unread(consumer, group, broker, notes.append).items():
-        yield ConfigurationRisk(
-            "warning", "unread-queue", f"it no longer reads {topic}, and its queue {state.name} goes on filling", UNREAD_FIX
-        )
-    yield from (
-        ConfigurationRisk("unknown", "unread-queue", note, "run this command with the right to list queues") for note in notes
-    )
+        what = f"it no longer reads {topic}, and its queue {state.name} goes on filling"
+        yield ConfigurationRisk("warning", "unread-queue", what, UNREAD_FIX)
+    for note in notes:
+        yield ConfigurationRisk("unknown", "unread-queue", note, "run this command with the right to list queues")
 
 
 def _queue_risks(consumer: Consumer, state: QueueState, outage_s: float) -> Sequence[ConfigurationRisk]:

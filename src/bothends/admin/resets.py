@@ -215,10 +215,8 @@ def _busy_workers(database: AdminDatabase, consumer: StoredConsumer) -> list[str
     still = set(database.ask(store.sessions.heartbeats()))
     while True:
         busy = sorted({run.worker for run in database.ask(store.inbox.markers(consumer.id, "")) if run.is_working})
-        if (
-            not (busy and still)
-            or time.monotonic() - began_s > 2 * max(heartbeat.lease_s for heartbeat in still) + _WATCH_LEASE_S
-        ):
+        watched_s = time.monotonic() - began_s
+        if not (busy and still) or watched_s > 2 * max(heartbeat.lease_s for heartbeat in still) + _WATCH_LEASE_S:
             return busy
         database.ask(store.sessions.end_frozen(watch, time.monotonic))
         time.sleep(_LOOK_S)

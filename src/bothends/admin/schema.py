@@ -46,9 +46,8 @@ def tables_of(app: LoadedApplication, service: str | None) -> list[SchemaMigrati
     for chosen in app.chosen(service):
         key = (need_database(app.settings[chosen.name]), chosen.schema)
         if key not in tables:
-            tables[key] = SchemaMigrationTarget(
-                chosen.name, open_store(*key), app.settings[chosen.name].relay_source == "message"
-            )
+            by_message = app.settings[chosen.name].relay_source == "message"
+            tables[key] = SchemaMigrationTarget(chosen.name, open_store(*key), by_message)
     return list(tables.values())
 
 
@@ -110,6 +109,5 @@ def _describe_contents(admin: AdminSteps, version: int, to: int) -> Steps[list[s
     if to:
         return [*descriptions, _LATER]
     slots = yield from admin.slots()
-    return descriptions + [
-        f"the slot {row[0]} with {size(int(row[5] or 0))} of the log" for row in slots.rows if row[4] is not None
-    ]
+    descriptions += [f"the slot {row[0]} with {size(int(row[5] or 0))} of the log" for row in slots.rows if row[4] is not None]
+    return descriptions

@@ -29,9 +29,7 @@ from bothends.brokers.contract import Broker
 from bothends.errors import BothendsError, ConfigError, PublishError
 from bothends.service import Consumer, Service
 from bothends.stores import receipts
-from bothends.stores.consumers import (
-    one_of_each_name,
-)
+from bothends.stores.consumers import one_of_each_name
 from bothends.stores.operations import consumer_counts
 from bothends.stores.operations.consumer_rows import FutureWorkCountKey, find_owed
 from bothends.stores.receipts import KEPT_S, BrokerWithFailoverCheck
@@ -191,10 +189,8 @@ def _consumers_of(console: AdminSession, service: Service, database: AdminDataba
     admin = database.store.admin
     owned = [(row, declared) for row, owner, declared in console.owned(database) if owner is service]
     by_group = {row.group: declared for row, declared in owned}
-    entries = [
-        (numbers, by_group.get(numbers["group"]))
-        for numbers in database.ask(consumer_status(admin, [row.id for row, _ in owned]))
-    ]
+    started = database.ask(consumer_status(admin, [row.id for row, _ in owned]))
+    entries = [(numbers, by_group.get(numbers["group"])) for numbers in started]
     entries += [
         (never_started(console.app.full_name(unstarted), unstarted, database.ask(noted(admin))), unstarted)
         for unstarted in console.app.declared(service.name)

@@ -217,11 +217,8 @@ def partitions_of(topic: str, usual: int) -> int:
 
 def needs_broker(service: Service) -> bool:
     """Returns whether a service needs a broker. It does not if it has only scheduled jobs, and its code declares no event."""
-    return (
-        not service.consumers
-        or any(consumer.schedule is None for consumer in service.consumers.values())
-        or bool(declared(service))
-    )
+    has_only_jobs = bool(service.consumers) and all(consumer.schedule is not None for consumer in service.consumers.values())
+    return not has_only_jobs or bool(declared(service))
 
 
 def known_events(service: Service) -> list[EventType]:
@@ -331,11 +328,8 @@ def _parsed(name: str, path: Path, size: int, changed_ns: int) -> _ParsedSourceF
     except (OSError, ValueError, SyntaxError, RecursionError):
         return _ParsedSourceFile([], set())  # a file that cannot be parsed cannot be imported either
     package = name.split(".") if path.name == "__init__.py" else name.split(".")[:-1]
-    called = {
-        ast.unparse(node.func)
-        for node in ast.walk(tree)
-        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name | ast.Attribute)
-    }
+    calls = (node for node in ast.walk(tree) if isinstance(node, ast.Call))
+    called = {ast.unparse(call.func) for call in calls if isinstance(call.func, ast.Name | ast.Attribute)}
     imports = set(_imports(tree, package))
     makes_service = "bothends.Service" in called or ("Service" in called and ("bothends", "Service") in imports)
     return _ParsedSourceFile(list(_marked(tree)), imports, makes_service)

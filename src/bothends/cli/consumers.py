@@ -33,7 +33,7 @@ Name = Annotated[str, typer.Argument(metavar="CONSUMER", help="service.consumer"
 
 
 def drop_(
-    consumer: Annotated[str, typer.Argument(metavar="CONSUMER", help="service.consumer")],
+    consumer: Name,
     value: Annotated[
         str | None, typer.Option("--value", help="Only messages with this value of by= in a Limit or Retry.")
     ] = None,
@@ -85,19 +85,13 @@ def list_(app_: AppOption = None, service: ServiceOption = None, json: Json = Fa
     if json:
         as_json(rows)
     else:
-        table(
-            ("consumer", "owner", "topics", "start", "started_at", "paused", "processed"), rows, empty="no consumer has run yet"
-        )
+        columns = ("consumer", "owner", "topics", "start", "started_at", "paused", "processed")
+        table(columns, rows, empty="no consumer has run yet")
 
 
 @app.command("pause")
 def pause_(
-    consumer: Name,
-    app_: AppOption = None,
-    by: By = None,
-    reason: Reason = "",
-    yes: Yes = False,
-    json: Json = False,
+    consumer: Name, app_: AppOption = None, by: By = None, reason: Reason = "", yes: Yes = False, json: Json = False
 ) -> None:
     """Stop taking new messages, on every worker, within a second or two. Messages that are being handled are finished."""
     _set_paused(consumer, True, app_, by, reason, yes, json)
@@ -105,12 +99,7 @@ def pause_(
 
 @app.command("resume")
 def resume_(
-    consumer: Name,
-    app_: AppOption = None,
-    by: By = None,
-    reason: Reason = "",
-    yes: Yes = False,
-    json: Json = False,
+    consumer: Name, app_: AppOption = None, by: By = None, reason: Reason = "", yes: Yes = False, json: Json = False
 ) -> None:
     """Let a paused consumer go on. If it waits for an unavailable system, try that now."""
     _set_paused(consumer, False, app_, by, reason, yes, json)
@@ -118,11 +107,7 @@ def resume_(
 
 @app.command("detach")
 def detach_(
-    app_: AppOption = None,
-    service: ServiceOption = None,
-    by: By = None,
-    reason: Reason = "",
-    yes: Yes = False,
+    app_: AppOption = None, service: ServiceOption = None, by: By = None, reason: Reason = "", yes: Yes = False
 ) -> None:
     """Declare that this database is a copy, made with its whole server or disk (a snapshot). Give the copy a group_prefix
     too: its consumers then have groups of their own, and take no events from the original."""
@@ -143,8 +128,7 @@ def forget_(
     json: Json = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only print what would be removed.")] = False,
     unhandled: Annotated[
-        bool,
-        typer.Option("--unhandled", help="Also if it has parked, dead or scheduled work, which will never be handled."),
+        bool, typer.Option("--unhandled", help="Also if it has parked, dead or scheduled work, which will never be handled.")
     ] = False,
     adopt: Annotated[
         bool,
@@ -249,11 +233,8 @@ def reset_(
         report = {"consumer": name, "moves": [move.as_json() for move in moves], **effect._asdict()}
         as_json(report | {"parked": parked, "dry_run": dry_run})
         return
-    table(
-        ("topic", "partition", "position", "to"),
-        [[*move.lag[:3], move.to] for move in moves],
-        empty=f"{name} stands there already",
-    )
+    rows = [[*move.lag[:3], move.to] for move in moves]
+    table(("topic", "partition", "position", "to"), rows, empty=f"{name} stands there already")
     if moves:
         say(summary + ("; nothing was changed" if dry_run else ""))
     if parked:

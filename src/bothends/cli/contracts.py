@@ -46,13 +46,8 @@ def check(
 ) -> None:
     """Compare the events with their files. Exit status 1 if a change is incompatible, or a file is out of date."""
     if _outdated(app or app_option, folder, compat, json):
-        complain(
-            "the changes are compatible, but the files are out of date",
-            copyable(
-                f"run `bothends contracts write --dir {shlex.quote(str(folder))} --compat {compat}`, and commit the files",
-                app or app_option,
-            ),
-        )
+        fix = f"run `bothends contracts write --dir {shlex.quote(str(folder))} --compat {compat}`, and commit the files"
+        complain("the changes are compatible, but the files are out of date", copyable(fix, app or app_option))
         raise typer.Exit(1)
 
 

@@ -95,11 +95,8 @@ def list_(
     if json:
         as_json(rows)
     elif outbox_:
-        table(
-            columns_for_rows(rows, "seq", "service", "topic", "key", "name", "reason", "attempts", "request"),
-            rows,
-            empty="no dead events in the outbox",
-        )
+        columns = columns_for_rows(rows, "seq", "service", "topic", "key", "name", "reason", "attempts", "request")
+        table(columns, rows, empty="no dead events in the outbox")
     elif rows and sys.stdout.isatty():
         (print_groups if group else print_letters)(rows, app_options(app_))
     elif group:
@@ -114,11 +111,9 @@ def list_(
             empty="no dead letters",
         )
     else:
-        table(
-            columns_for_rows(rows, "id", "consumer", "reason", "fingerprint", "key", "name", "attempts", "age", "error"),
-            [{**row, "age": duration(row["age_s"]), "error": row["error"][:80]} for row in rows],
-            empty="no dead letters",
-        )
+        columns = columns_for_rows(rows, "id", "consumer", "reason", "fingerprint", "key", "name", "attempts", "age", "error")
+        lines = [{**row, "age": duration(row["age_s"]), "error": row["error"][:80]} for row in rows]
+        table(columns, lines, empty="no dead letters")
 
 
 def _dead_events(
@@ -154,12 +149,8 @@ def show_(
     if json:
         as_json(json_fields.of_dead_letter(shown))
     else:
-        print_letter(
-            shown,
-            declared.runbook if declared is not None else None,
-            undeclared_in=app_console.app.name if foreign else None,
-            options=app_options(app_),
-        )
+        runbook = declared.runbook if declared is not None else None
+        print_letter(shown, runbook, undeclared_in=app_console.app.name if foreign else None, options=app_options(app_))
 
 
 def _find_dead_letter(databases: list[AdminDatabase], id_: int) -> tuple[AdminDatabase, dict[str, Any]]:
@@ -358,19 +349,12 @@ def _find_cause(
 ) -> tuple[AdminDatabase, str, str]:
     """Returns the database, consumer and full fingerprint of the failure cause that a fingerprint prefix selects. Raises
     OperatorTargetNotFound if none matches, and CliUsageError if several do."""
-    matches = [
-        (database, row["consumer"], row["fingerprint"])
-        for database, name in console.places(consumer, service)
-        for row in database.ask_list(
-            causes.causes(
-                database.store.admin,
-                DeadLetterFilter(
-                    consumer=name, fingerprint=fingerprint, prefixes=() if name else console.prefixes(database, service)
-                ),
-                _CAUSES_SHOWN,
-            )
-        )
-    ]
+    matches: list[tuple[AdminDatabase, str, str]] = []
+    for database, name in console.places(consumer, service):
+        prefixes = () if name else console.prefixes(database, service)
+        wanted = DeadLetterFilter(consumer=name, fingerprint=fingerprint, prefixes=prefixes)
+        rows = database.ask_list(causes.causes(database.store.admin, wanted, _CAUSES_SHOWN))
+        matches += [(database, row["consumer"], row["fingerprint"]) for row in rows]
     if not matches:
         raise OperatorTargetNotFound(
             f"no dead letter has the fingerprint {fingerprint}; `bothends dead list --group fingerprint` shows them"
@@ -429,27 +413,14 @@ def edit_(
 
         outcome = database.transact(both)
     if json:
-        as_json(
-            {
-                "id": id_,
-                "changed": changed,
-                "diff": lines,
-                "problem": None,
-                "redrive": outcome,
-                "overtaken": overtaken,
-            }
-        )
+        as_json({"id": id_, "changed": changed, "diff": lines, "problem": None, "redrive": outcome, "overtaken": overtaken})
     elif changed and not outcome:
         options = ("" if consumer is None else f" --consumer {shlex.quote(consumer)}") + app_options(app_)
-        say(
-            f"dead letter {id_} of {consumer_name} has this body now; "
-            f"`bothends dead redrive {id_}{options}` runs its message again"
-        )
+        command = f"bothends dead redrive {id_}{options}"
+        say(f"dead letter {id_} of {consumer_name} has this body now; `{command}` runs its message again")
     elif outcome:
-        say(
-            f"dead letter {id_} of {consumer_name}: {outcome.replace('_', ' ')}; "
-            f"`bothends dead show {id_}{app_options(app_)}` shows how it ends"
-        )
+        command = f"bothends dead show {id_}{app_options(app_)}"
+        say(f"dead letter {id_} of {consumer_name}: {outcome.replace('_', ' ')}; `{command}` shows how it ends")
 
 
 @app.command("discard")
@@ -466,11 +437,11 @@ def discard_(
 ) -> None:
     """Close dead letters: their messages will not be handled, unless one is redriven by its number."""
     with console(app_) as app_console:
-        database, names = (
-            (app_console.place(consumer, service, "the number of an event")[0], list[str]())
-            if outbox_
-            else app_console.letters(ids, consumer, service)
-        )
+        names: list[str] = []
+        if outbox_:
+            database, _ = app_console.place(consumer, service, "the number of an event")
+        else:
+            database, names = app_console.letters(ids, consumer, service)
         admin, who = database.store.admin, actor(by, reason)
 
         def counted(count: int) -> str:

@@ -97,11 +97,7 @@ def _format_time(at: str) -> str:
 
 
 def print_letter(
-    letter: Mapping[str, Any],
-    runbook: str | None,
-    *,
-    undeclared_in: str | None = None,
-    options: str = "",
+    letter: Mapping[str, Any], runbook: str | None, *, undeclared_in: str | None = None, options: str = ""
 ) -> None:
     """Prints the dead letter of ``dead show``: the error, its line of code, the message, and the possible next steps.
 
@@ -132,10 +128,8 @@ def print_letter(
     if not letter.get("erased"):
         _print_section("Body", _indented(letter["body"], is_cut=letter.get("body_cut", False)))
     envelope = "ce_" if letter["message_id"] else None  # fields that could be decoded are printed above
-    _print_section(
-        "Headers",
-        [f"{name}: {value}" for name, value in letter["headers"] if envelope is None or not name.lower().startswith(envelope)],
-    )
+    headers = [(name, value) for name, value in letter["headers"] if envelope is None or not name.lower().startswith(envelope)]
+    _print_section("Headers", [f"{name}: {value}" for name, value in headers])
     _print_section(
         "Outside calls",
         [
@@ -169,13 +163,8 @@ def _print_next_steps(letter: Mapping[str, Any], options: str) -> None:
         )
     elif letter["state"] == "open" and letter.get("old_copy"):
         why, run, leave = _RESENT[letter["reason"]]
-        _print_steps(
-            [
-                *why,
-                f"{run:<27}bothends dead redrive {letter['id']}{options}",
-                f"{leave:<27}bothends dead discard {letter['id']}{options}",
-            ]
-        )
+        target = f"{letter['id']}{options}"
+        _print_steps([*why, f"{run:<27}bothends dead redrive {target}", f"{leave:<27}bothends dead discard {target}"])
     elif letter["state"] == "open":
         killed = letter["reason"] == "worker_lost"  # the cause is its own handler, or a process that was killed from outside
         _print_steps(
@@ -227,9 +216,8 @@ def _print_runs(history: Sequence[Mapping[str, Any]]) -> None:
                 library = False
             paint("  [dim]{}[/]" if library else "  {}", line)
     if len(history) > 1:
-        _print_section(
-            "Failed runs", [f"{_format_time(run['at'])}  attempt {run['attempt']}: {run['error']}" for run in history]
-        )
+        runs = [f"{_format_time(run['at'])}  attempt {run['attempt']}: {run['error']}" for run in history]
+        _print_section("Failed runs", runs)
 
 
 def _describe_on_dead(history: Sequence[Mapping[str, Any]]) -> list[str]:

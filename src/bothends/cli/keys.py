@@ -62,11 +62,8 @@ def list_(
     if json:
         as_json(rows)
     elif outbox_:
-        table(
-            columns_for_rows(rows, "key", "topic", "state", "attempts", "reason", "next_at", "request", "name"),
-            rows,
-            empty="no keys wait in the outbox",
-        )
+        columns = columns_for_rows(rows, "key", "topic", "state", "attempts", "reason", "next_at", "request", "name")
+        table(columns, rows, empty="no keys wait in the outbox")
     else:
         columns = columns_for_rows(rows, "key", "consumer", "topic", "state", "waiting", "age", "next", "name")
         table(columns, [_line(row)[: len(columns)] for row in rows], empty="no keys wait")
@@ -82,13 +79,7 @@ def _line(row: dict[str, Any]) -> list[Any]:
 
 
 @app.command("show")
-def show_(
-    key: Key,
-    consumer: ConsumerOption = None,
-    topic: Topic = None,
-    app_: AppOption = None,
-    json: Json = False,
-) -> None:
+def show_(key: Key, consumer: ConsumerOption = None, topic: Topic = None, app_: AppOption = None, json: Json = False) -> None:
     """Show one key of a consumer: its first message, and those that wait behind it."""
     if consumer is None:
         raise CliUsageError("the key alone is not enough; give --consumer service.consumer")
@@ -101,11 +92,8 @@ def show_(
         return
     state = _SHOWN.get(shown["state"], shown["state"])
     fields({**shown, "state": state, "waiting": shown["parked"], "parked": None, "capped": None})
-    table(
-        columns_for_rows(shown["waiting"], "position", "id", "name", "attempts", "reason", "parked at", "error"),
-        [{**row, "error": row["error"][:80]} for row in shown["waiting"]],
-        empty="nothing is parked",
-    )
+    columns = columns_for_rows(shown["waiting"], "position", "id", "name", "attempts", "reason", "parked at", "error")
+    table(columns, [{**row, "error": row["error"][:80]} for row in shown["waiting"]], empty="nothing is parked")
 
 
 def _change(
@@ -134,18 +122,14 @@ def _change(
 
         def steps() -> Steps[str]:
             if name is None:
-                return (
-                    outbox.replace(admin, raw, body, who, topic=topic)
-                    if verb == "replace"
-                    else outbox.request_key(admin, raw, verb, who, topic=topic)
-                )
+                if verb == "replace":
+                    return outbox.replace(admin, raw, body, who, topic=topic)
+                return outbox.request_key(admin, raw, verb, who, topic=topic)
             if verb == "skip":
                 return operations.skip(admin, name, raw, who, topic=topic, receiver=operations.receiver_of(app_console, name))
-            return (
-                operations.replace(admin, name, raw, body, who, topic=topic)
-                if verb == "replace"
-                else operations.retry(admin, name, raw, who, topic=topic)
-            )
+            if verb == "replace":
+                return operations.replace(admin, name, raw, body, who, topic=topic)
+            return operations.retry(admin, name, raw, who, topic=topic)
 
         if verb == "replace" and name is not None:
             record = database.ask(operations.record_of_head(admin, name, raw, topic=topic))

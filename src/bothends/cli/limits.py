@@ -34,9 +34,8 @@ def list_(app_: AppOption = None, service: ServiceOption = None, json: Json = Fa
 
 
 def _line(row: LimitStatus) -> list[str | None]:
-    in_force = RateAndConcurrencyBounds(row["rate"], row["running"]).describe() + (
-        " (set by an operator)" if row["overridden"] else ""
-    )
+    origin = " (set by an operator)" if row["overridden"] else ""
+    in_force = RateAndConcurrencyBounds(row["rate"], row["running"]).describe() + origin
     declared = RateAndConcurrencyBounds(row["declared_rate"], row["declared_running"]).describe() or "not in this application"
     return [row["limit"], in_force, row["by"], declared, ", ".join(row["consumers"])]
 

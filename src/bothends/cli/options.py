@@ -12,8 +12,7 @@ from bothends.base.config.settings import EXAMPLES, seconds_of
 AppArgument = Annotated[str | None, typer.Argument(metavar="APP", hidden=True)]
 """The application as a positional argument. It still works, but help and docs show ``--app``."""
 AppOption = Annotated[
-    str | None,
-    typer.Option("--app", metavar="APP", help="The application: module or module:name; default BOTHENDS_APP."),
+    str | None, typer.Option("--app", metavar="APP", help="The application: module or module:name; default BOTHENDS_APP.")
 ]
 ServiceOption = Annotated[str | None, typer.Option("--service", help="Only this service.")]
 Json = Annotated[bool, typer.Option("--json", help="One JSON document instead of text.")]

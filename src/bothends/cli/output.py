@@ -70,9 +70,8 @@ def paint(text: str, *values: object, error: bool = False) -> None:
     """Prints one line with rich's markup. Each ``{}`` is replaced by a value, whose own text is not read as markup."""
     from rich.markup import escape
 
-    _console(error).print(
-        escape_for_terminal(hint(text).format(*[escape(value) if isinstance(value, str) else value for value in values]))
-    )
+    escaped = [escape(value) if isinstance(value, str) else value for value in values]
+    _console(error).print(escape_for_terminal(hint(text).format(*escaped)))
 
 
 def width() -> int:

@@ -180,18 +180,9 @@ def _supervise(
     }
     assignments = [ChildProcessAssignment("relay", {**common, "role": "relay"})] if relays else []
     for n in range(workers):
-        assignments.append(
-            ChildProcessAssignment(
-                f"work-{n}",
-                {
-                    **common,
-                    "role": "work",
-                    "consumers": chosen,
-                    "purges": n == 0,
-                    "member": None if first is None else first + n,
-                },
-            )
-        )
+        number = None if first is None else first + n
+        payload = {**common, "role": "work", "consumers": chosen, "purges": n == 0, "member": number}
+        assignments.append(ChildProcessAssignment(f"work-{n}", payload))
     check = {"service": service, "relays": relays, "workers": workers > 0, "consumers": chosen}
     handles = _prepare(early, assignments, name, flags, check)
     logs.setup(settings.log_format, settings.log_level, role="supervisor", pid=os.getpid())

@@ -35,12 +35,10 @@ def purge(
         ask("Remove what is older than its retention?", yes)
         for declared in app_console.app.chosen(service):
             database, purged = app_console.database(declared), operations.PurgeStatistics()
-            keeps = {
-                app_console.app.full_name(consumer): keep_of(
-                    consumer, app_console.broker(declared) if consumer.topics else None
-                )
-                for consumer in declared.consumers.values()
-            }
+            keeps = dict[str, float | None]()
+            for consumer in declared.consumers.values():
+                broker = app_console.broker(declared) if consumer.topics else None
+                keeps[app_console.app.full_name(consumer)] = keep_of(consumer, broker)
             operations.purge(
                 database.connection,
                 database.store.admin,
@@ -59,9 +57,8 @@ def purge(
             if app_console.app.settings[declared.name].broker_url and needs_broker(declared):
                 expire(app_console.broker(declared))
     if json:
-        as_json(
-            {"removed": dict(sorted(total.rows.items())), "longest_transaction_s": round(total.longest_s, 4), "kept_s": kept}
-        )
+        removed = dict(sorted(total.rows.items()))
+        as_json({"removed": removed, "longest_transaction_s": round(total.longest_s, 4), "kept_s": kept})
         return
     for name, keep in kept.items():
         say(f"inbox {name}: rows are kept " + ("for ever" if keep is None else f"{keep / 3600:.1f} h"))

@@ -27,10 +27,7 @@ def list_(limit: Limit = 100, app_: AppOption = None, service: ServiceOption = N
 
 @app.command()
 def show(
-    id: Annotated[str, typer.Argument(metavar="ID")],
-    app_: AppOption = None,
-    service: ServiceOption = None,
-    json: Json = False,
+    id: Annotated[str, typer.Argument(metavar="ID")], app_: AppOption = None, service: ServiceOption = None, json: Json = False
 ) -> None:
     """Show one request and its reply, also if its caller has given up or died."""
     rows = _read(app_, service, id, 1)
@@ -47,11 +44,8 @@ def show(
 
 def _read(app_: str | None, service: str | None, id: str | None, limit: int) -> list[dict[str, Any]]:
     with console(app_) as app_console:
-        callers = {
-            (app_console.database(caller), caller.source): None
-            for caller in app_console.app.chosen(service)
-            if caller.replies is not None
-        }
+        askers = (caller for caller in app_console.app.chosen(service) if caller.replies is not None)
+        callers = dict.fromkeys((app_console.database(caller), caller.source) for caller in askers)
         lists = [database.ask(requests(database.store.admin, source, id=id, limit=limit)) for database, source in callers]
     if id is None:
         note_cut(lists, limit)

@@ -47,12 +47,7 @@ def apply_(
 
 
 @app.command("status")
-def status_(
-    app_: AppArgument = None,
-    app_option: AppOption = None,
-    service: ServiceOption = None,
-    json: Json = False,
-) -> None:
+def status_(app_: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
     """Show the version of the tables in each database. Exit 1 if this bothends cannot run on one."""
     rows = []
     for tables in operations.tables_of(load(app_name(app_ or app_option)), service):
@@ -70,10 +65,8 @@ def status_(
     if json:
         as_json(rows)
     else:
-        table(
-            ("service", "version", "latest", "pending", "database"),
-            [[r["service"], r["version"], r["latest"], ", ".join(r["pending"]), r["database"]] for r in rows],
-        )
+        lines = [row | {"pending": ", ".join(row["pending"])} for row in rows]
+        table(("service", "version", "latest", "pending", "database"), lines)
         for row in rows:
             if row["problem"]:
                 note(f"{row['database']} {row['problem']}")

@@ -27,12 +27,7 @@ from bothends.service.application import load
 _TYPES_SHOWN = 5
 
 
-def status(
-    app: AppArgument = None,
-    app_option: AppOption = None,
-    service: ServiceOption = None,
-    json: Json = False,
-) -> None:
+def status(app: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
     """Show how many events wait and how old they are, how far consumers are behind, what runs for long, what is parked and
     dead, and when the backlog will be done."""
     with console(app or app_option) as app_console:
@@ -138,18 +133,12 @@ def _print_details(consumer: ConsumerStatus, app: str | None) -> None:
             f"{consumer['consumer']} runs message {run['id']!r} exclusively, for {duration(run['age_s'])} so far: its "
             "process crashed repeatedly while it ran, so the other handlers there wait until it ends"
         )
-    if ignored := [
-        f"{ignored_type['type']} ({duration(ignored_type['age_s'])} ago)" for ignored_type in consumer["ignored_types"]
-    ]:
+    if ignored := [f"{entry['type']} ({duration(entry['age_s'])} ago)" for entry in consumer["ignored_types"]]:
         missing = consumer["never_received_types"]
-        say(
-            f"{consumer['consumer']} ignored types without a handler: {_first_types(ignored)}"
-            + (f"; never received: {_first_types(missing)}" if missing else "")
-        )
-        say(
-            "  to handle them once they have a handler: "
-            f"bothends consumers reset {consumer['consumer']} --to earliest{app_options(app)}"
-        )
+        never_received = f"; never received: {_first_types(missing)}" if missing else ""
+        say(f"{consumer['consumer']} ignored types without a handler: {_first_types(ignored)}{never_received}")
+        command = f"bothends consumers reset {consumer['consumer']} --to earliest{app_options(app)}"
+        say(f"  to handle them once they have a handler: {command}")
 
 
 def _print_verified(consumers: list[ConsumerStatus], *, keeps: bool) -> None:
@@ -227,12 +216,7 @@ def _drained(left: float | None, set_aside: int) -> str:
     return "drained" if left == 0 else f"drained in {duration(left)}"
 
 
-def health(
-    app: AppArgument = None,
-    app_option: AppOption = None,
-    service: ServiceOption = None,
-    json: Json = False,
-) -> None:
+def health(app: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
     """Show problems that need attention now, each with its fix. Exit 1 if there is one."""
     with console(app or app_option) as app_console:
         numbers = read(app_console, service, status_hooks())
@@ -258,12 +242,7 @@ def health(
     raise typer.Exit(1 if problems else 0)
 
 
-def config(
-    app: AppArgument = None,
-    app_option: AppOption = None,
-    service: ServiceOption = None,
-    json: Json = False,
-) -> None:
+def config(app: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
     """Show each setting and where it came from, with secrets masked."""
     loaded = load(app_name(app or app_option))
     chosen = loaded.chosen(service)

@@ -20,12 +20,7 @@ _SHAPES = {"service": '["{}"]', "event": '(["{}"])', "consumer": '[["{}"]]'}
 
 
 @app.command("check")
-def check_(
-    app_: AppArgument = None,
-    app_option: AppOption = None,
-    service: ServiceOption = None,
-    json: Json = False,
-) -> None:
+def check_(app_: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
     """Check that the broker has each topic of APP: those that the code declares, those of events that wait in the outbox,
     and each service's default topic. On a broker with queues also check each consumer's. Exit 1 if one that is needed is
     missing."""
@@ -61,20 +56,8 @@ def check_(
     if json:
         as_json(rows)
     else:
-        table(
-            ("topic", "service", "used by", "state", "partitions", "detail"),
-            [
-                [
-                    r["topic"],
-                    r["service"],
-                    r["used_by"],
-                    r["state"] if r["needed"] or r["state"] in ("ok", "unread") else "not needed",
-                    r["partitions"],
-                    r["detail"],
-                ]
-                for r in rows
-            ],
-        )
+        lines = [row if row["needed"] or row["state"] in ("ok", "unread") else row | {"state": "not needed"} for row in rows]
+        table(("topic", "service", "used by", "state", "partitions", "detail"), lines)
         if any(r["state"] == "missing" and r["needed"] for r in rows):
             say(copyable("`bothends topics create` makes those that are missing", app_ or app_option))
         for row in dropped:
@@ -102,12 +85,7 @@ def _unread_rows(app_console: AdminSession, service: str | None) -> list[dict[st
 
 
 @app.command("create")
-def create_(
-    app_: AppArgument = None,
-    app_option: AppOption = None,
-    service: ServiceOption = None,
-    json: Json = False,
-) -> None:
+def create_(app_: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
     """Create the missing topics of APP: those that its code declares, and those of events that wait in its outbox. On a
     broker with queues also create each consumer's, which gets the events that are published from then on."""
     with console(app_ or app_option) as app_console:
@@ -129,9 +107,8 @@ def _create(app_console: AdminSession, service: str | None) -> tuple[list[str], 
             partitions = operations.partitions_of(name, app_console.app.settings[declared.name].partitions)
             (created if app_console.answering_broker(declared).create_topic(name, partitions) else existing).append(name)
     for queue in (*consumer_queues(app_console, service), *manifest_queues(app_console, service)):
-        (created if queue.queues.create(queue.group, queue.topic) else existing).append(
-            f"the queue of {queue.group} for {queue.topic}"
-        )
+        names = created if queue.queues.create(queue.group, queue.topic) else existing
+        names.append(f"the queue of {queue.group} for {queue.topic}")
     return created, existing
 
 
@@ -167,21 +144,13 @@ def recover_(
         f"created: {', '.join(created) or 'none'}; outboxes moved: {', '.join(moved) or 'none'}; consumers reset: "
         f"{', '.join(reset) or 'none'}"
     )
-    say(
-        copyable(
-            "before the relays start, `bothends outbox resend --first --all-consumers --since TIME` sends again what may "
-            "be lost",
-            app_,
-        )
-    )
+    command = "bothends outbox resend --first --all-consumers --since TIME"
+    say(copyable(f"before the relays start, `{command}` sends again what may be lost", app_))
 
 
 @app.command("resources")
 def resources_(
-    app_: AppArgument = None,
-    app_option: AppOption = None,
-    service: ServiceOption = None,
-    json: Json = False,
+    app_: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False
 ) -> None:
     """Print what `topics create` would make at a broker with queues, and the least rights of relays and workers, for teams that
     create them with Terraform or the like."""
@@ -238,15 +207,11 @@ def map_(
     elif mermaid:
         say(_flowchart(flows))
     else:
-        rows = [
-            [
-                flow.event,
-                flow.topic,
-                ", ".join(flow.added_by) or "(none seen)",
-                ", ".join(flow.handled_by) or f"(none in {name})",
-            ]
-            for flow in flows
-        ]
+        rows = []
+        for flow in flows:
+            added_by = ", ".join(flow.added_by) or "(none seen)"
+            handled_by = ", ".join(flow.handled_by) or f"(none in {name})"
+            rows.append([flow.event, flow.topic, added_by, handled_by])
         table(("event", "topic", "added by", "handled by"), rows, empty="no event was added yet, and no consumer has a handler")
 
 

@@ -115,9 +115,7 @@ def _with_diff(new: EditedMessageBody, then: str, change: Callable[[], OperatorA
 
 
 def _on_letter(
-    visit: DashboardRequestContext,
-    asked: inputs.Redrive | inputs.Edit,
-    steps: Callable[[AdminSteps], Steps[tuple[str, bool]]],
+    visit: DashboardRequestContext, asked: inputs.Redrive | inputs.Edit, steps: Callable[[AdminSteps], Steps[tuple[str, bool]]]
 ) -> OperatorActionResult:
     database = visit.letters(asked.service, [asked.id])
     admin = database.store.admin

@@ -150,9 +150,8 @@ class DashboardRequestContext:
     def databases(self) -> list[AdminDatabase]:
         """Returns the application's reachable databases. ``away`` names the unreachable ones."""
         away = self.away()
-        return list(
-            dict.fromkeys(self.console.database(service) for service in self.console.app.services if service.name not in away)
-        )
+        reachable = [self.console.database(service) for service in self.console.app.services if service.name not in away]
+        return list(dict.fromkeys(reachable))
 
     def away(self) -> list[str]:
         return [outbox["name"] for outbox in self.status()["outboxes"] if "error" in outbox]

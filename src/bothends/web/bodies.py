@@ -29,26 +29,19 @@ def body_of(body: bytes | None) -> dict[str, Any]:
     if (text := as_text(body[:SHOWN_MAX], is_cut=cut)) is not None:
         return {"format": "text", "bytes": len(body), "cut": cut, "text": text}
     rows = [(at, body[at : at + 16]) for at in range(0, min(len(body), _HEX_MAX), 16)]
-    return {
-        "format": "hex",
-        "bytes": len(body),
-        "cut": len(body) > _HEX_MAX,
-        "text": "\n".join(
-            f"{at:04x}  {row.hex(' '):47}  {''.join(chr(byte) if 32 <= byte < 127 else '.' for byte in row)}"
-            for at, row in rows
-        ),
-    }
+    dump = "\n".join(
+        f"{at:04x}  {row.hex(' '):47}  {''.join(chr(byte) if 32 <= byte < 127 else '.' for byte in row)}" for at, row in rows
+    )
+    return {"format": "hex", "bytes": len(body), "cut": len(body) > _HEX_MAX, "text": dump}
 
 
 def editable(redactor: Redactor, body: bytes | None) -> str | None:
     """Returns a message body as redacted text for the edit form. Returns None for a body that a browser would damage or that is
     redacted as a whole."""
     plain = body_of(body)
-    if (
-        body is None
-        or plain["cut"]
-        or not (plain["format"] == "json" or (plain["format"] == "text" and not redactor and b"\r" not in body))
-    ):
+    if body is None or plain["cut"]:
+        return None
+    if not (plain["format"] == "json" or (plain["format"] == "text" and not redactor and b"\r" not in body)):
         return None
     shown = body_of(redactor.editable(body))
     return None if shown["cut"] else str(shown["text"])

@@ -69,9 +69,8 @@ class Dashboard:
             *((route.path, [str(route.method)], partial(self._answer, route)) for route in ROUTES),
             ("/{rest:path}", ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"], self._unknown),
         ]
-        self.router = routing.Router(
-            [routing.Route(path, partial(self._guarded, endpoint), methods=methods) for path, methods, endpoint in table]
-        )
+        routes = [routing.Route(path, partial(self._guarded, endpoint), methods=methods) for path, methods, endpoint in table]
+        self.router = routing.Router(routes)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         # the host application's path parameters must not become input
@@ -124,9 +123,8 @@ class Dashboard:
             if data.page is None:
                 form = _PAGES[route.path]
                 return self._page(request, visit, form, asked, form.work(visit, asked) | {"preview": data})
-            return _redirect(
-                request, back if back in _PAGES else data.page, _MESSAGE_COOKIE, quote(data.said[:250], safe=""), 60
-            )
+            page = back if back in _PAGES else data.page
+            return _redirect(request, page, _MESSAGE_COOKIE, quote(data.said[:250], safe=""), 60)
 
         return await self.backend.run(work)
 

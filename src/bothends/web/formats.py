@@ -65,9 +65,8 @@ def static_files() -> dict[str, StaticFile]:
 
 def render(template: str, root: str, values: Mapping[str, Any]) -> str:
     def url(path: str, **query: object) -> str:
-        query_string = urlencode(
-            {name: value for name, value in query.items() if value is not None}, doseq=True, errors="replace"
-        )
+        given = {name: value for name, value in query.items() if value is not None}
+        query_string = urlencode(given, doseq=True, errors="replace")
         return f"{root}{path}{'?' if query_string else ''}{query_string}"
 
     return (

@@ -69,9 +69,8 @@ class SyncDashboardAdapter:
             try:
                 running.send(None)
             except StopIteration:
-                return ReplayableResponse(
-                    sent[0]["status"], sent[0]["headers"], b"".join(message["body"] for message in sent[1:])
-                )
+                content = b"".join(message["body"] for message in sent[1:])
+                return ReplayableResponse(sent[0]["status"], sent[0]["headers"], content)
         raise RuntimeError("the dashboard has waited for an event loop, and has none here; please report this")
 
 

@@ -59,11 +59,8 @@ def repair(app: LoadedApplication, source: str, command: str) -> dict[str, Any]:
     """Returns a resend command that ``health`` suggests, and under ``resend`` the same selection as fields of the dashboard's
     form. ``resend`` is None unless exactly one outbox of this application has the source."""
     arguments = command.removeprefix(_COMMAND)
-    outboxes = {
-        (app.settings[service.name].database_url, service.schema): service.name
-        for service in app.services
-        if service.source == source
-    }
+    producers = [service for service in app.services if service.source == source]
+    outboxes = {(app.settings[service.name].database_url, service.schema): service.name for service in producers}
     fields: dict[str, Any] = {"service": next(iter(outboxes.values()), None), "event_ids": [], "consumers": []}
     words = shlex.split(arguments)
     for option, value in zip(words[::2], words[1::2], strict=True):
@@ -117,18 +114,13 @@ def send(visit: DashboardRequestContext, asked: inputs.ResendAct) -> dict[str, A
             nonlocal count
             count += more
 
+        work = partial(resend, database.store, database.connection, selection, options, visit.actor(asked.reason))
         try:
-            _within(
-                CUT_OFF_S,
-                database,
-                sent,
-                partial(resend, database.store, database.connection, selection, options, visit.actor(asked.reason)),
-            )
+            _within(CUT_OFF_S, database, sent, work)
         except TooSlow as error:
             visit.backend.changed()
-            raise ResendTooLarge(
-                f"it was stopped after {CUT_OFF_S:g} s, with {count:,} of {report['events']:,} events sent", command
-            ) from error
+            why = f"it was stopped after {CUT_OFF_S:g} s, with {count:,} of {report['events']:,} events sent"
+            raise ResendTooLarge(why, command) from error
     return report
 
 

@@ -51,9 +51,7 @@ def causes(visit: DashboardRequestContext, asked: inputs.DashboardListInput) -> 
     """Open dead letters by cause, the largest first, and the latest redrive jobs."""
     rows = list[Data]()
     jobs = list[Data]()
-    for database, name in (
-        [visit.consumer(asked.consumer)] if asked.consumer else [(reachable, None) for reachable in visit.databases()]
-    ):
+    for database, name in _places(visit, asked.consumer):
         admin = database.store.admin
         prefixes = visit.console.prefixes(database)
         rows += _causes(visit, database, DeadLetterFilter(consumer=name, prefixes=() if name else prefixes), asked.limit)
@@ -63,6 +61,10 @@ def causes(visit: DashboardRequestContext, asked: inputs.DashboardListInput) -> 
         "away": visit.away(),
         "jobs": sorted(jobs, key=lambda row: row["at"], reverse=True),
     }
+
+
+def _places(visit: DashboardRequestContext, consumer: str | None) -> Sequence[tuple[AdminDatabase, str | None]]:
+    return [visit.consumer(consumer)] if consumer else [(database, None) for database in visit.databases()]
 
 
 def _causes(visit: DashboardRequestContext, database: AdminDatabase, wanted: DeadLetterFilter, limit: int) -> list[Data]:
@@ -87,11 +89,8 @@ def letters(visit: DashboardRequestContext, asked: inputs.DeadLetterListQuery) -
     """One cause, and one page of its open dead letters, the oldest first. `cause` is null if none is left."""
     database, name, cause = _cause(visit, asked)
     wanted = DeadLetterFilter(consumer=name, fingerprint=asked.fingerprint)
-    rows = (
-        database.ask(dead_letters.letters(database.store.admin, wanted, limit=asked.limit + 1, after=asked.after))
-        if cause
-        else []
-    )
+    admin = database.store.admin
+    rows = database.ask(dead_letters.letters(admin, wanted, limit=asked.limit + 1, after=asked.after)) if cause else []
     return {
         "cause": cause,
         "dead_letters": [row.as_json() for row in rows[: asked.limit]],
@@ -207,15 +206,8 @@ def message(visit: DashboardRequestContext, asked: inputs.Search) -> Data:
     if len(events) > _EVENTS_MAX:
         notes.append(f"these are the latest {_EVENTS_MAX} of at least {len(events)} events")
     sources = {service.source for service in visit.console.app.services}
-    stored = next(
-        (
-            content
-            for row in life
-            if "consumer" in row or row["source"] in sources
-            if (content := _stored(visit, row, text)) is not None
-        ),
-        None,
-    )
+    contents = (_stored(visit, row, text) for row in life if "consumer" in row or row["source"] in sources)
+    stored = next((content for content in contents if content is not None), None)
     return {
         "life": life,
         "body": stored and body_of(stored["body"]),
@@ -232,7 +224,7 @@ def _stored(visit: DashboardRequestContext, row: Data, event_id: str) -> Data | 
 
 def running(visit: DashboardRequestContext, asked: inputs.DashboardListInput) -> answers.Running:
     """The handlers, tasks and jobs that run now, the longest running first. `count` is their number without `limit`."""
-    places = [visit.consumer(asked.consumer)] if asked.consumer else [(database, None) for database in visit.databases()]
+    places = _places(visit, asked.consumer)
     rows = longest_first([run for database, name in places for run in runs(visit.console, database, name)])
     return {"runs": rows[: asked.limit], "count": len(rows), "away": visit.away()}
 
@@ -243,10 +235,8 @@ def keys(visit: DashboardRequestContext, asked: inputs.DashboardListInput) -> Da
     waiting = [row["consumer"] for row in visit.status()["consumers"] if row["parked_keys"] or row["waiting"]]
     for database, name in map(visit.consumer, [asked.consumer] if asked.consumer else waiting):
         rows += database.ask_list(admin_keys.keys(database.store.admin, name, limit=asked.limit))
-    return {
-        "keys": sorted(rows, key=lambda row: (row["state"] == "waiting", -row["age_s"]))[: asked.limit],
-        "away": visit.away(),
-    }
+    rows.sort(key=lambda row: (row["state"] == "waiting", -row["age_s"]))
+    return {"keys": rows[: asked.limit], "away": visit.away()}
 
 
 def key(visit: DashboardRequestContext, asked: inputs.OrderingKeyInput) -> Data:
@@ -254,11 +244,8 @@ def key(visit: DashboardRequestContext, asked: inputs.OrderingKeyInput) -> Data:
     database, name = visit.consumer(asked.consumer)
     admin = database.store.admin
     details = database.ask(admin_keys.show(admin, name, parse(asked.key), topic=asked.topic))
-    holding = (
-        database.ask(dead_letters.letters(admin, DeadLetterFilter(ids=details["dead_letters"])))
-        if details["dead_letters"]
-        else []
-    )
+    ids = details["dead_letters"]
+    holding = database.ask(dead_letters.letters(admin, DeadLetterFilter(ids=ids))) if ids else []
     return details | {"service": database.name, "version": key_version(details), "held_by": [row.as_json() for row in holding]}
 
 
@@ -296,12 +283,8 @@ def consumer(visit: DashboardRequestContext, asked: inputs.OneConsumer) -> Data:
     positions = not row["topics"] or visit.console.has_positions(service)
     lags = None if broker is None or not positions else [lag.as_json() for lag in broker.lag(row["group"], row["topics"])]
     database = visit.console.database(service)
-    return {
-        **row,
-        "partitions": lags,
-        "has_positions": positions,
-        "workers": database.ask_list(workers(database.store.admin, name)),
-    }
+    worker_rows = database.ask_list(workers(database.store.admin, name))
+    return {**row, "partitions": lags, "has_positions": positions, "workers": worker_rows}
 
 
 def outbox(visit: DashboardRequestContext, _: inputs.Input) -> Data:

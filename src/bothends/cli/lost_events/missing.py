@@ -32,11 +32,8 @@ def list_(
         as_json(report)
         return
     nothing = "no event is known to be missing" + ("" if report["verified"] else "; but no manifest has come yet")
-    table(
-        columns_for_rows(report["events"], "consumer", "topic", "source", "id", "name", "published"),
-        report["events"],
-        empty=nothing,
-    )
+    columns = columns_for_rows(report["events"], "consumer", "topic", "source", "id", "name", "published")
+    table(columns, report["events"], empty=nothing)
     if report["missing"] > len(report["events"]):
         say(f"{len(report['events'])} of {report['missing']}; --limit shows more")
     if report["manifests_missing"]:

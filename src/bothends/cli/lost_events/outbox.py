@@ -28,9 +28,7 @@ def resend_(
     to: Annotated[
         list[str] | None,
         typer.Option(
-            "--for",
-            metavar="CONSUMER",
-            help="The full name of a consumer that gets them; may be repeated. Others drop them.",
+            "--for", metavar="CONSUMER", help="The full name of a consumer that gets them; may be repeated. Others drop them."
         ),
     ] = None,
     everyone: Annotated[bool, typer.Option("--all-consumers", help="For every consumer.")] = False,
