@@ -8,7 +8,7 @@ import math
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import closing
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Concatenate, Literal, NoReturn, ParamSpec, TypeVar, get_type_hints
+from typing import TYPE_CHECKING, Any, Concatenate, Literal, NoReturn, ParamSpec, TypeAlias, TypeVar, get_type_hints
 
 from bothends.base.codecs import erased
 from bothends.base.codecs.json import body_hash, codec_for, encode
@@ -39,6 +39,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 InboxState = Literal["unseen", "parked", "processed", "dead"]
 _Work = Callable[[StandaloneInboxSteps], Steps[T]]
+_KeyAndWork: TypeAlias = "tuple[StandaloneInboxKey, _Work[bool]]"
 
 RESULT_MAX = 1_048_576
 """The most bytes in a stored result."""
@@ -197,23 +198,18 @@ class Inbox:
         """
         check_consumer_name(consumer)
 
-        def adding(*arguments: Any) -> tuple[StandaloneInboxKey, _Work[bool]]:
+        def adding(*arguments: Any) -> _KeyAndWork:
             key = self._key(consumer, source if isinstance(source, str) else source(*arguments), id(*arguments))
             return key, _adding(key, None if body is None else body(*arguments), UNSET, keep, True)
 
         check_begin(begin)
         return functools.partial(self._decorate, begin, adding)
 
-    def _decorate(
-        self,
-        begin: Callable[[], Any],
-        adding: Callable[..., tuple[StandaloneInboxKey, _Work[bool]]],
-        function: Callable[..., Any],
-    ) -> Any:
+    def _decorate(self, begin: Callable[[], Any], adding: Callable[..., _KeyAndWork], function: Callable[..., Any]) -> Any:
         outer = _without_transaction(function)
         returned = functools.cache(functools.partial(_return_type, function))
 
-        def plan(arguments: tuple[Any, ...], named: dict[str, Any]) -> tuple[StandaloneInboxKey, _Work[bool]]:
+        def plan(arguments: tuple[Any, ...], named: dict[str, Any]) -> _KeyAndWork:
             bound = outer.bind(*arguments, **named)  # frameworks pass arguments by name, and ``id`` may name them otherwise
             bound.apply_defaults()
             return adding(*bound.arguments.values())

@@ -468,10 +468,9 @@ def _pairs(events: Iterable[object]) -> Iterator[tuple[object, dict[str, Any]]]:
         if len(pair) != 2 or not isinstance(pair[1], Mapping):
             raise TypeError(f"add_many: number {number} (from 0) is a tuple, but no pair (event, options)")
         if unknown := sorted(set(pair[1]) - AddOptions.__annotations__.keys()):
-            what = (
-                "makes the ids itself; use add for an event with an id of its own"
-                if unknown == ["id"]
-                else (f"knows no option {unknown[0]!r}; there are {', '.join(AddOptions.__annotations__)}")
-            )
+            if unknown == ["id"]:
+                what = "makes the ids itself; use add for an event with an id of its own"
+            else:
+                what = f"knows no option {unknown[0]!r}; there are {', '.join(AddOptions.__annotations__)}"
             raise InvalidEvent(f"add_many, number {number} (from 0): it {what}")
         yield pair[0], dict(pair[1])

@@ -116,11 +116,8 @@ class ConfluentRegistryClient:
 
         if not self.url:
             raise RegistryError("an event with codec= needs a schema registry; set BOTHENDS_REGISTRY_URL")
-        sent = Request(
-            self.url + path,
-            None if request is None else json.dumps(request).encode(),
-            {"Content-Type": "application/vnd.schemaregistry.v1+json"},
-        )
+        encoded = None if request is None else json.dumps(request).encode()
+        sent = Request(self.url + path, encoded, {"Content-Type": "application/vnd.schemaregistry.v1+json"})
         if self._user:
             sent.add_unredirected_header("Authorization", f"Basic {base64.b64encode(self._user.encode()).decode()}")
         try:

@@ -58,15 +58,13 @@ class _SchemaBreakFinder:
     def value(self, writer: Schema, reader: Schema, path: str) -> Iterator[str]:
         for sent in alternatives(writer):
             fitting = {_kind(sent), "any", _kind(sent).replace("integer", "number")}
-            tries = [
-                list(self._same_kind(sent, accepted, path)) for accepted in alternatives(reader) if _kind(accepted) in fitting
-            ]
+            candidates = (accepted for accepted in alternatives(reader) if _kind(accepted) in fitting)
+            tries = [list(self._same_kind(sent, accepted, path)) for accepted in candidates]
             if tries:
                 yield from min(tries, key=len)
             else:
-                yield self._changed(
-                    f"`{path}`", *(" or ".join(map(_kind, alternatives(schema))) for schema in (writer, reader))
-                )
+                written, read = (" or ".join(map(_kind, alternatives(schema))) for schema in (writer, reader))
+                yield self._changed(f"`{path}`", written, read)
 
     def _changed(self, what: str, written: object, read: object) -> str:
         old, new = (read, written) if self.forward else (written, read)

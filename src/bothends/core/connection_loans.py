@@ -145,9 +145,8 @@ class ConnectionAllocator(Generic[L]):
         return len(self._lent) + len(self._idle)
 
     def connections(self) -> list[L]:
-        return [idle.connection for idle in self._idle] + [
-            loan.connection for loan in self._lent if loan.connection is not None
-        ]
+        idle_connections = [idle.connection for idle in self._idle]
+        return idle_connections + [loan.connection for loan in self._lent if loan.connection is not None]
 
     def longest_wait_s(self, consumer: Hashable, now_s: float) -> float | None:
         """Returns how long the consumer's oldest connection request has waited, or None if no request is waiting."""

@@ -88,9 +88,8 @@ def traceback_of(error: BaseException, hide: Callable[[str], str] = str) -> str:
     try:
         links = [(link, _last_lines(link.error, hide)) for link in _links(error, set())]
         for frames in _FRAMES_MAX:
-            whole = plain(
-                "".join(indent(link.heading + hide(_stack(link.error, frames)) + last, link.margin) for link, last in links)
-            )
+            parts = (indent(link.heading + hide(_stack(link.error, frames)) + last, link.margin) for link, last in links)
+            whole = plain("".join(parts))
             if len(whole) <= TRACEBACK_MAX:
                 return whole
         half = TRACEBACK_MAX // 2 - 5  # the error's own text is long

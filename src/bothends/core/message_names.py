@@ -66,9 +66,6 @@ def is_task_name(text: str) -> bool:
     characters, whoever sent the call."""
     # A module's name may begin with a digit, or have a hyphen.
     parts = text.replace("-", "_").split(".")
-    return (
-        len(text) <= NAME_MAX
-        and len(parts) > 1
-        and text.isprintable()
-        and all(part and f"_{part}".isidentifier() for part in parts)
-    )
+    if len(text) > NAME_MAX or len(parts) < 2 or not text.isprintable():
+        return False
+    return all(part and f"_{part}".isidentifier() for part in parts)

@@ -193,13 +193,9 @@ class Redactor:
             return body
         if (values := _values(body)) is None:
             return HIDDEN.encode()
-        return _replaced(
-            body,
-            [
-                (value, json.dumps(instead(number, shown), ensure_ascii=False))
-                for number, (value, shown) in enumerate(self._hidden(values), 1)
-            ],
-        )
+        numbered = enumerate(self._hidden(values), 1)
+        changes = [(value, json.dumps(instead(number, shown), ensure_ascii=False)) for number, (value, shown) in numbered]
+        return _replaced(body, changes)
 
 
 def _forms(text: str) -> set[str]:

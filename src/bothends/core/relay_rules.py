@@ -256,9 +256,8 @@ class RelayLingerPolicy:
     def record_page(self, events: int, now_s: float) -> None:
         self._pages += 1
         self._events += events
-        if (seconds := now_s - self._window_start_s) >= (
-            self._baseline_window_s if self._baseline_per_s is None else _WINDOW_S
-        ):
+        window_s = self._baseline_window_s if self._baseline_per_s is None else _WINDOW_S
+        if (seconds := now_s - self._window_start_s) >= window_s:
             self._start_or_stop_lingering(self._pages / seconds, self._events / seconds)
             self._window_start_s = now_s
             self._pages = 0

@@ -87,9 +87,8 @@ class JobSchedule:
             raise MissingExtra("job(cron=...)", "cron") from error
         # When daylight saving time ends and an hour repeats, the first time that CronSim yields can lie in the past.
         try:
-            return next(
-                int(planned.timestamp()) for planned in CronSim(self._cron, self.local(time_s)) if planned.timestamp() > time_s
-            )
+            planned_times = CronSim(self._cron, self.local(time_s))
+            return next(int(planned.timestamp()) for planned in planned_times if planned.timestamp() > time_s)
         except (CronSimError, StopIteration) as error:
             raise ConfigError(f"job {self._name}: correct cron={self._cron!r}: {str(error) or 'it is never due'}") from error
 

@@ -170,17 +170,14 @@ def plan(facts: WalPrerequisites, *, keeps: bool, messages: bool) -> RelaySource
     if facts.ahead:
         return RelaySourceDecision("resume" if messages else "recreate", "the stored position belongs to another log")
     if facts.position is None:
-        return (
-            RelaySourceDecision("resume", "")
-            if messages
-            else RelaySourceDecision("recreate", "no position was stored when the slot was made")
-        )
+        if messages:
+            return RelaySourceDecision("resume", "")
+        return RelaySourceDecision("recreate", "no position was stored when the slot was made")
     if facts.published != facts.read_under:
         return RelaySourceDecision("recreate", "the publication was changed since")
     if slot.confirmed > facts.position:
-        return RelaySourceDecision(
-            "resume" if messages else "recreate", "the slot was moved, or dropped and made again, by another client"
-        )
+        action: SourceAction = "resume" if messages else "recreate"
+        return RelaySourceDecision(action, "the slot was moved, or dropped and made again, by another client")
     return RelaySourceDecision("resume", "")
 
 

@@ -33,15 +33,7 @@ REQUEST_MAX = 1_048_576
 # In bytes. The body, in base64 and with its headers, must fit into the result column of an inbox row.
 RESPONSE_MAX = 700_000
 _NOT_STORED = frozenset(
-    {
-        b"set-cookie",
-        b"date",
-        b"connection",
-        b"keep-alive",
-        b"transfer-encoding",
-        b"upgrade",
-        b"authentication-info",
-    }
+    {b"set-cookie", b"date", b"connection", b"keep-alive", b"transfer-encoding", b"upgrade", b"authentication-info"}
 )
 _BOUNDARY = re.compile(r'multipart/.*\bboundary="?([^";]+)', re.IGNORECASE)
 

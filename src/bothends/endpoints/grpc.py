@@ -12,17 +12,8 @@ from hashlib import sha256
 from typing import Any
 from uuid import UUID
 
-from bothends.endpoints.calls import (
-    KEY,
-    REPLAYED,
-    IdempotentRequest,
-    IdempotentRequestRefused,
-    ReplayableResponse,
-    RollBackRequestTransaction,
-    disable_autobegin,
-    outcome,
-    start,
-)
+from bothends.endpoints import calls
+from bothends.endpoints.calls import IdempotentRequest, IdempotentRequestRefused, ReplayableResponse, RollBackRequestTransaction
 from bothends.errors import ConfigError, MissingExtra
 from bothends.service import Service
 from bothends.stores.caller_transaction import NonSuppressingWrapper, check_begin, check_commits
@@ -104,14 +95,13 @@ class _IdempotencyInterceptorBase:
                 do="let caller= return the id of the authenticated client, not context.peer()",
             )
         if self._key is None:
-            keys = [value for name, value in context.invocation_metadata() if name == KEY]
+            keys = [value for name, value in context.invocation_metadata() if name == calls.KEY]
         else:
             keys = [_text(self._key(request))]
         if hasattr(request, "SerializeToString"):  # not the received bytes, in which a map's entries come in any order
             request = sha256(request.SerializeToString(deterministic=True)).hexdigest()
-        return IdempotentRequest(
-            self._service.inbox, "grpc", caller=caller, target=method, keys=keys, request=request, keep=self._keep
-        )
+        inbox = self._service.inbox
+        return IdempotentRequest(inbox, "grpc", caller=caller, target=method, keys=keys, request=request, keep=self._keep)
 
 
 class IdempotencyInterceptor(_IdempotencyInterceptorBase, grpc.ServerInterceptor):
@@ -169,7 +159,7 @@ class AsyncIdempotencyInterceptor(_IdempotencyInterceptorBase, grpc.aio.ServerIn
     async def _run_to_its_end(self, *arguments: Any) -> Any:
         """Runs the method in its own task, so that it finishes even if the server cancels the call at its deadline. A method
         that takes longer than the deadline would otherwise fail on every retry."""
-        return await outcome(start(self._run(*arguments)))
+        return await calls.outcome(calls.start(self._run(*arguments)))
 
     async def _run(self, method: str, handler: Any, request: Any, context: Any) -> Any:
         try:
@@ -238,20 +228,18 @@ def _providing(begin: object, tx: Any) -> Iterator[None]:
     finally:
         held.clear()
         _current.reset(token)
-        disable_autobegin(begin, tx)
+        calls.disable_autobegin(begin, tx)
 
 
 def _answer(handler: Any, response: Any, context: Any) -> ReplayableResponse:
     if context.code() not in _OK:
         raise RollBackRequestTransaction
-    trailers = [
-        (name.encode(), value if isinstance(value, bytes) else value.encode())
-        for name, value in context.trailing_metadata() or ()
-    ]
+    metadata = context.trailing_metadata() or ()
+    trailers = [(name.encode(), value if isinstance(value, bytes) else value.encode()) for name, value in metadata]
     return ReplayableResponse(0, trailers, (handler.response_serializer or bytes)(response))
 
 
 def _replay(answer: ReplayableResponse, context: Any) -> bytes:
     trailers = [(name.decode(), value if name.endswith(b"-bin") else value.decode()) for name, value in answer.headers]
-    context.set_trailing_metadata((*trailers, (REPLAYED, "true")))
+    context.set_trailing_metadata((*trailers, (calls.REPLAYED, "true")))
     return answer.body

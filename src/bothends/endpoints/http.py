@@ -22,17 +22,7 @@ from functools import partial
 from typing import Any
 
 from bothends.endpoints import calls
-from bothends.endpoints.calls import (
-    KEY,
-    Caller,
-    IdempotentRequest,
-    IdempotentRequestRefused,
-    ReplayableResponse,
-    RollBackRequestTransaction,
-    disable_autobegin,
-    outcome,
-    start,
-)
+from bothends.endpoints.calls import Caller, IdempotentRequestRefused, ReplayableResponse, RollBackRequestTransaction
 from bothends.errors import ConfigError, MissingExtra
 from bothends.service import Service
 from bothends.stores.caller_transaction import NonSuppressingWrapper, check_begin, check_commits
@@ -97,9 +87,9 @@ class IdempotencyMiddleware:
         if scope["type"] != "http" or scope["method"] in calls.SAFE_METHODS:
             return await self.app(scope, receive, send)
         exchange = scope[_SCOPE] = _IdempotentHttpExchange(self, receive, send)
-        task = start(exchange.run(scope))
+        task = calls.start(exchange.run(scope))
         try:
-            await outcome(task)
+            await calls.outcome(task)
         except asyncio.CancelledError:
             # Do not cancel a route that has an open transaction: its thread cannot be stopped, and would keep writing after the
             # rollback.
@@ -198,13 +188,13 @@ class _HttpRequestTransaction:
     """The database transaction of an idempotent HTTP request. It is held in its own task, so that a cancellation in the
     application cannot interrupt its begin, commit or rollback."""
 
-    def __init__(self, middleware: IdempotencyMiddleware, call: IdempotentRequest) -> None:
+    def __init__(self, middleware: IdempotencyMiddleware, call: calls.IdempotentRequest) -> None:
         self._middleware = middleware
         self._call = call
         self._loop, self._context = asyncio.get_running_loop(), contextvars.copy_context()
         self._claimed: asyncio.Future[Any] = self._loop.create_future()
         self._answer: asyncio.Future[ReplayableResponse | None] = self._loop.create_future()
-        self._task = start(self._hold())
+        self._task = calls.start(self._hold())
 
     def ended(self) -> bool:
         return self._task.done()
@@ -217,14 +207,14 @@ class _HttpRequestTransaction:
 
     async def commit(self, answer: ReplayableResponse) -> None:
         self._answer.set_result(answer)
-        await outcome(self._task)
+        await calls.outcome(self._task)
 
     async def close(self) -> None:
         """Rolls back unless the commit has begun, and waits until the connection is free."""
         if not self._answer.done():
             self._answer.set_result(None)
         if not self._task.done():
-            await outcome(self._task)
+            await calls.outcome(self._task)
 
     async def _hold(self) -> ReplayableResponse | None:
         block, (opening, closing) = self._middleware.begin(), self._middleware._threads()
@@ -238,7 +228,7 @@ class _HttpRequestTransaction:
                     entered = ExitStack()
                     stack.push_async_exit(partial(self._in_thread, closing, entered.__exit__))
                     tx, stored = await self._in_thread(opening, self._enter_and_claim, entered, block)
-                stack.callback(disable_autobegin, self._middleware.begin, tx)
+                stack.callback(calls.disable_autobegin, self._middleware.begin, tx)
                 check_commits(block)
                 if stored is not None:
                     return stored
@@ -299,22 +289,19 @@ class _IdempotentHttpExchange:
         """Begins the request's transaction, claims its idempotency key, and returns the session or connection. For a retry or a
         refused request, it sets ``substitute`` and returns None."""
         try:
-            fingerprint = calls.fingerprint(
-                request.scope["query_string"], request.headers.get("content-type", ""), await self._request.whole()
+            content_type = request.headers.get("content-type", "")
+            fingerprint = calls.fingerprint(request.scope["query_string"], content_type, await self._request.whole())
+            call = calls.call(
+                self._middleware.service.inbox,
+                caller=caller,
+                method=request.method,
+                path=request.scope["path"],
+                keys=request.headers.getlist(calls.KEY),
+                fingerprint=fingerprint,
+                required=required,
+                keep=self._middleware.keep,
             )
-            self.transaction = _HttpRequestTransaction(
-                self._middleware,
-                calls.call(
-                    self._middleware.service.inbox,
-                    caller=caller,
-                    method=request.method,
-                    path=request.scope["path"],
-                    keys=request.headers.getlist(KEY),
-                    fingerprint=fingerprint,
-                    required=required,
-                    keep=self._middleware.keep,
-                ),
-            )
+            self.transaction = _HttpRequestTransaction(self._middleware, call)
             tx, stored = await self.transaction.claim()
         except IdempotentRequestRefused as refused:
             self.substitute = calls.problem(refused)

@@ -81,9 +81,8 @@ class StandardWebhooks(_WebhookVerifier):
         if "." in id:  # dots separate the signed parts, so such an id could hide the beginning of a signed body
             raise InvalidWebhook("the webhook's id has a dot, which makes its signature ambiguous: send ids without dots")
         signatures = _SIGNATURE.findall(_header(headers, "webhook-signature", joined_by=" "))
-        self._check(
-            f"{id}.", _header(headers, "webhook-timestamp"), body, signatures, lambda mac: base64.b64encode(mac).decode()
-        )
+        timestamp = _header(headers, "webhook-timestamp")
+        self._check(f"{id}.", timestamp, body, signatures, lambda mac: base64.b64encode(mac).decode())
         return id
 
 

@@ -109,12 +109,9 @@ def _name(url: URL, schema: str) -> str:
         return database_of(f"sqlite:///{url.database or ''}", schema)
     host, port = (_listed(url.query.get(name)) for name in ("host", "port"))
     named = addresses(host or url.host or "")  # a host of the query may have its port with it
-    return postgresql_of(
-        ",".join(host for host, _ in named),
-        port or ",".join(host_port or str(url.port or "") for _, host_port in named),
-        url.database or url.username or "",
-        schema,
-    )
+    hosts = ",".join(host for host, _ in named)
+    ports = port or ",".join(host_port or str(url.port or "") for _, host_port in named)
+    return postgresql_of(hosts, ports, url.database or url.username or "", schema)
 
 
 def _listed(value: str | tuple[str, ...] | None) -> str:

@@ -541,22 +541,18 @@ class Service:
             EffectNotAllowed: In a handler: while its transaction is open, without ``id``, or if it would wait for itself.
             ConfigError: Without ``Service(replies=...)``, for wrong arguments, and while 10,000 requests wait in the process.
         """
-        return cast(
-            "R",
-            self.caller.ask(
-                RequestReplyCall(
-                    self.outbox,
-                    self.replies,
-                    command,
-                    reply=reply,
-                    timeout_s=timeout_s,
-                    id=id,
-                    expires=expires,
-                    correlation_id=correlation_id,
-                    traceparent=traceparent,
-                )
-            ),
+        request = RequestReplyCall(
+            self.outbox,
+            self.replies,
+            command,
+            reply=reply,
+            timeout_s=timeout_s,
+            id=id,
+            expires=expires,
+            correlation_id=correlation_id,
+            traceparent=traceparent,
         )
+        return cast("R", self.caller.ask(request))
 
     async def ask_async(
         self,
@@ -570,22 +566,18 @@ class Service:
         traceparent: str | None = None,
     ) -> R:
         """Asks as ``ask`` does, with its parameters, without blocking the event loop. Cancelling ends only the waiting."""
-        return cast(
-            "R",
-            await self.caller.ask_async(
-                RequestReplyCall(
-                    self.outbox,
-                    self.replies,
-                    command,
-                    reply=reply,
-                    timeout_s=timeout_s,
-                    id=id,
-                    expires=expires,
-                    correlation_id=correlation_id,
-                    traceparent=traceparent,
-                )
-            ),
+        request = RequestReplyCall(
+            self.outbox,
+            self.replies,
+            command,
+            reply=reply,
+            timeout_s=timeout_s,
+            id=id,
+            expires=expires,
+            correlation_id=correlation_id,
+            traceparent=traceparent,
         )
+        return cast("R", await self.caller.ask_async(request))
 
     def job(
         self,

@@ -52,9 +52,8 @@ class LoadedApplication:
         """Returns the service named ``service``, or all services if it is None. Raises ConfigError for an unknown name."""
         services = tuple(candidate for candidate in self.services if service in (None, candidate.name))
         if not services:
-            raise ConfigError(
-                f"{self.name} has no service {service!r}; it has {', '.join(other.name for other in self.services)}"
-            )
+            names = ", ".join(other.name for other in self.services)
+            raise ConfigError(f"{self.name} has no service {service!r}; it has {names}")
         return services
 
     def preload(self) -> None:

@@ -75,9 +75,8 @@ def check_limits_agree(consumers: Iterable[ConsumerLimitsProtocol]) -> None:
     first: dict[str, tuple[str, str]] = {}
     for consumer in consumers:
         for limit in _list_limits(consumer):
-            text = RateAndConcurrencyBounds(limit.rate, limit.running).describe() + (
-                "" if limit.by is None else " for each value"
-            )
+            per_value = "" if limit.by is None else " for each value"
+            text = RateAndConcurrencyBounds(limit.rate, limit.running).describe() + per_value
             other, other_text = first.setdefault(limit.name, (consumer.name, text))
             if text != other_text:
                 raise ConfigError(

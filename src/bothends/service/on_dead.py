@@ -59,9 +59,8 @@ def build_on_dead_decorator(consumer: _OnDeadConsumerProtocol, event: object) ->
                 f"{called} must be {'async def' if handler.is_async else 'a plain function'}, as the handlers of consumer "
                 f"{consumer.name} are"
             )
-        consumer.on_dead_handlers[handler.event.type] = Handler(
-            handler.event, function, is_async=handler.is_async, takes_context=True, effects=False
-        )
+        on_dead = Handler(handler.event, function, is_async=handler.is_async, takes_context=True, effects=False)
+        consumer.on_dead_handlers[handler.event.type] = on_dead
         return function
 
     return register
@@ -93,7 +92,5 @@ def _find_handler(consumer: _OnDeadConsumerProtocol, event: type) -> Handler:
 
 
 def _list_positional_parameters(function: Callable[..., object]) -> list[inspect.Parameter]:
-    parameters = inspect.signature(function).parameters.values()
-    return [
-        parameter for parameter in parameters if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD)
-    ]
+    positional = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+    return [parameter for parameter in inspect.signature(function).parameters.values() if parameter.kind in positional]

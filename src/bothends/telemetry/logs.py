@@ -74,9 +74,8 @@ class StructuredLogger:
         # An application's formatter prints the text as it is, so escape control characters here. Redact first, because an
         # escaped secret would no longer be found.
         shown = {name: one_line(hide(v)) if isinstance(v, str) and not v.isprintable() else v for name, v in values.items()}
-        self.logger.log(
-            level, template, *([shown] if shown else []), exc_info=exc_info, extra={"event": event, **values}, stacklevel=2
-        )
+        arguments = [shown] if shown else []
+        self.logger.log(level, template, *arguments, exc_info=exc_info, extra={"event": event, **values}, stacklevel=2)
 
     debug = partialmethod(_write, logging.DEBUG)
     info = partialmethod(_write, logging.INFO)
@@ -193,9 +192,8 @@ def importing() -> Iterator[None]:
     """Surrounds the import of the application, after ``setup``. The application's ``logging.basicConfig`` would do nothing
     while the root logger has a handler, so the handler of bothends is moved to ``logging.lastResort`` meanwhile."""
     root, last_resort = logging.getLogger(), logging.lastResort
-    handler = logging.lastResort = next(
-        candidate for candidate in root.handlers if isinstance(candidate, _PipeSafeStreamHandler)
-    )
+    handler = next(candidate for candidate in root.handlers if isinstance(candidate, _PipeSafeStreamHandler))
+    logging.lastResort = handler
     level, own_level = root.level, get().logger.level
     root.removeHandler(handler)
     try:
@@ -210,25 +208,18 @@ def _install(handler: logging.Handler, level: int) -> None:
     """Makes ``handler`` the first handler of the root logger, so that its filter has redacted a record before the application's
     handlers get it."""
     root = logging.getLogger()
-    kept = [
-        existing
-        for existing in root.handlers
-        if not isinstance(existing, _PipeSafeStreamHandler) and not _writes_to_console(existing)
-    ]
-    root.handlers[:] = [
-        handler,
-        *(
-            existing if isinstance(existing, _ForwardToAppLogHandler) else _ForwardToAppLogHandler(existing, root.level)
-            for existing in kept
-        ),
-    ]
+    handlers = [handler]
+    for existing in root.handlers:
+        if not isinstance(existing, _PipeSafeStreamHandler) and not _writes_to_console(existing):
+            is_wrapped = isinstance(existing, _ForwardToAppLogHandler)
+            handlers.append(existing if is_wrapped else _ForwardToAppLogHandler(existing, root.level))
+    root.handlers[:] = handlers
     root.setLevel(level)
 
 
 def _writes_to_console(handler: logging.Handler) -> bool:
-    stream: Any = getattr(getattr(handler, "console", None), "file", None) or getattr(
-        handler, "stream", None
-    )  # Rich has a console
+    console = getattr(handler, "console", None)  # Rich has a console
+    stream: Any = getattr(console, "file", None) or getattr(handler, "stream", None)
     try:
         return stream in (sys.stdout, sys.stderr) or any(os.path.sameopenfile(stream.fileno(), fd) for fd in (1, 2))
     except (AttributeError, OSError, ValueError):  # it has no open file
@@ -296,15 +287,10 @@ def _record_fields(record: logging.LogRecord, always: dict[str, object]) -> dict
     if not record.name.startswith("bothends"):
         line["logger"] = record.name
     for name, value in vars(record).items():
-        if (
-            name in _STANDARD
-            or name.startswith("_")
-            or value is None
-            or len(line) >= FIELDS_MAX
-            or (is_event and name == "event")
-        ):
+        if name in _STANDARD or name.startswith("_") or (is_event and name == "event"):
             continue
-        line[name if name not in line else f"{name}_"] = "(not logged)" if name in _NEVER else _plain(value)
+        if value is not None and len(line) < FIELDS_MAX:
+            line[name if name not in line else f"{name}_"] = "(not logged)" if name in _NEVER else _plain(value)
     if record.exc_info and (error := record.exc_info[1]) is not None:
         line.setdefault("error", _plain(error))
         trace = logging.Formatter().formatException(record.exc_info) if is_small(error) else traceback_of(error)

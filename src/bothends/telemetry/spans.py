@@ -62,20 +62,15 @@ class SpanRecorder:
         parent = _context(carrier_of(cause) if inherited else row.attributes)
         if not parent.is_valid or (inherited and parent.trace_id == current.trace_id):
             parent = current
-        span = self._start(
-            "create",
-            row.topic,
-            parent,
-            [] if parent is current else [current],
-            {
-                "messaging.message.id": row.id,
-                "messaging.message.conversation_id": row.attributes.get("correlationid"),
-                "messaging.message.body.size": len(row.body or b""),
-                "cloudevents.event_type": row.type,
-                _TASK: task_from(row.type, row.attributes.get("subject")),
-                "cloudevents.event_source": row.source,
-            },
-        )
+        attributes = {
+            "messaging.message.id": row.id,
+            "messaging.message.conversation_id": row.attributes.get("correlationid"),
+            "messaging.message.body.size": len(row.body or b""),
+            "cloudevents.event_type": row.type,
+            _TASK: task_from(row.type, row.attributes.get("subject")),
+            "cloudevents.event_source": row.source,
+        }
+        span = self._start("create", row.topic, parent, [] if parent is current else [current], attributes)
         _W3C.inject(row.attributes, trace.set_span_in_context(span))
         if len(row.attributes.get("tracestate", "")) > _TRACESTATE_MAX:
             del row.attributes["tracestate"]
@@ -85,49 +80,33 @@ class SpanRecorder:
         """Starts the span of one record on its way to the broker. None if its trace is not recorded."""
         envelope = {name[3:]: value.decode(errors="replace") for name, value in headers if name.startswith("ce_")}
         parent = _context(envelope)
-        return (
-            None
-            if not parent.trace_flags.sampled
-            else self._start(
-                "send",
-                topic,
-                parent,
-                [parent],
-                {
-                    "messaging.system": system,
-                    "messaging.message.id": envelope.get("id"),
-                    "cloudevents.event_type": envelope.get("type"),
-                    _TASK: task_from(envelope.get("type", ""), envelope.get("subject")),
-                },
-                began_ns,
-            )
-        )
+        if not parent.trace_flags.sampled:
+            return None
+        attributes = {
+            "messaging.system": system,
+            "messaging.message.id": envelope.get("id"),
+            "cloudevents.event_type": envelope.get("type"),
+            _TASK: task_from(envelope.get("type", ""), envelope.get("subject")),
+        }
+        return self._start("send", topic, parent, [parent], attributes, began_ns)
 
     def process(self, consumer: str, messages: Sequence[Message], attempt: int, redrives: int) -> AbstractContextManager[Span]:
         """Returns the span for one call of a handler, as a context manager. A call with several messages begins a trace of its
         own, linked to their traces."""
         first = messages[0]
         links = [_context(carrier_of(message)) for message in messages[:LINKS_MAX]]
-        is_single = len(messages) == 1
-        details = (
-            _message_attributes(first) | {"bothends.redrives": redrives}
-            if is_single
-            else {"messaging.batch.message_count": len(messages)}
-        )
-        return _current(
-            self._start(
-                "process",
-                first.topic,
-                links[0] if is_single else trace.INVALID_SPAN_CONTEXT,
-                links,
-                {
-                    "messaging.consumer.group.name": consumer,
-                    "cloudevents.event_type": first.type,
-                    "bothends.attempt": attempt,
-                    **details,
-                },
-            )
-        )
+        attributes: dict[str, Any] = {
+            "messaging.consumer.group.name": consumer,
+            "cloudevents.event_type": first.type,
+            "bothends.attempt": attempt,
+        }
+        if len(messages) == 1:
+            parent = links[0]
+            attributes |= _message_attributes(first) | {"bothends.redrives": redrives}
+        else:
+            parent = trace.INVALID_SPAN_CONTEXT
+            attributes["messaging.batch.message_count"] = len(messages)
+        return _current(self._start("process", first.topic, parent, links, attributes))
 
     def once(self, name: str) -> AbstractContextManager[Span]:
         """Returns the span for one call of ``ctx.once``, as a context manager."""
@@ -136,13 +115,9 @@ class SpanRecorder:
 
     def set_aside(self, consumer: str, message: Message, operation: str, failure: FailureDecision | None) -> None:
         """Records that a message was parked or became a dead letter, also if no handler has run."""
-        span = self._start(
-            operation,
-            message.topic,
-            _context(carrier_of(message)),
-            [],
-            {"messaging.consumer.group.name": consumer, **_message_attributes(message)},
-        )
+        parent = _context(carrier_of(message))
+        attributes = {"messaging.consumer.group.name": consumer, **_message_attributes(message)}
+        span = self._start(operation, message.topic, parent, [], attributes)
         if failure is not None:
             span.set_attributes({"error.type": failure.reason, "bothends.fingerprint": failure.fingerprint})
             span.set_status(StatusCode.ERROR, failure.error)
@@ -156,10 +131,8 @@ class SpanRecorder:
             text = describe_error(error, hide)
             span.set_attribute("error.type", error_type)
             span.set_status(StatusCode.ERROR, text)
-            span.add_event(
-                "exception",
-                {"exception.type": error_type, "exception.message": text, "exception.stacktrace": traceback_of(error, hide)},
-            )
+            details = {"exception.type": error_type, "exception.message": text}
+            span.add_event("exception", {**details, "exception.stacktrace": traceback_of(error, hide)})
 
     def current_ids(self) -> dict[str, str | None]:
         current = trace.get_current_span().get_span_context()
@@ -184,20 +157,16 @@ class SpanRecorder:
         began_ns: int | None = None,
     ) -> Span:
         type_ = operation if operation in _KINDS else "settle"
-        return self._begin(
-            f"{operation} {attributes.get(_TASK) or topic}",
-            parent,
-            _KINDS[type_],
-            {
-                "messaging.system": "bothends",
-                "messaging.operation.name": operation,
-                "messaging.operation.type": type_,
-                "messaging.destination.name": topic,
-                **{name: value for name, value in attributes.items() if value is not None},
-            },
-            [Link(link) for link in links if link.is_valid],
-            began_ns,
-        )
+        span_name = f"{operation} {attributes.get(_TASK) or topic}"
+        all_attributes = {
+            "messaging.system": "bothends",
+            "messaging.operation.name": operation,
+            "messaging.operation.type": type_,
+            "messaging.destination.name": topic,
+            **{name: value for name, value in attributes.items() if value is not None},
+        }
+        valid_links = [Link(link) for link in links if link.is_valid]
+        return self._begin(span_name, parent, _KINDS[type_], all_attributes, valid_links, began_ns)
 
 
 def _message_attributes(message: Message) -> dict[str, Any]:

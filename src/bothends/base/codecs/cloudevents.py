@@ -26,22 +26,8 @@ entries."""
 ATTRIBUTES = ("subject", "correlationid", "causationid", "traceparent")
 """Attributes that the outbox keeps together in one column."""
 
-_KNOWN = {
-    "content-type": "datacontenttype",
-    **{
-        f"ce_{name}": name
-        for name in (
-            "specversion",
-            "id",
-            "source",
-            "type",
-            "time",
-            "partitionkey",
-            "dataversion",
-            *ATTRIBUTES,
-        )
-    },
-}
+_KNOWN_NAMES = ("specversion", "id", "source", "type", "time", "partitionkey", "dataversion", *ATTRIBUTES)
+_KNOWN = {"content-type": "datacontenttype", **{f"ce_{name}": name for name in _KNOWN_NAMES}}
 _FORBIDDEN = re.compile("[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _INTEGER = re.compile(r"[1-9][0-9]{0,8}")
 

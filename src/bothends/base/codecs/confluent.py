@@ -43,9 +43,8 @@ class SchemaNeeded(Undecodable):
     is needed only for a check, and without a registry an empty header ``SCHEMA`` stands in for it."""
 
     def __init__(self, id: int | UUID, fingerprint: bytes | None, *, optional: bool) -> None:
-        super().__init__(
-            f"the body was written with schema {id}, which only a worker with a registry_url can fetch", reason="schema"
-        )
+        text = f"the body was written with schema {id}, which only a worker with a registry_url can fetch"
+        super().__init__(text, reason="schema")
         self.id = id
         self.fingerprint = fingerprint
         self.optional = optional
@@ -176,11 +175,8 @@ def as_json(body: bytes, headers: Headers, content_type: str | None, event: Even
     try:
         need = format.needs_schema(payload, ours=ours)
         if need != "no" and SCHEMA not in header_values:
-            raise SchemaNeeded(
-                UUID(bytes=body[1:end]) if body[0] else int.from_bytes(body[1:end], signed=True),
-                header_values.get(FINGERPRINT),
-                optional=need == "optional",
-            )
+            id = UUID(bytes=body[1:end]) if body[0] else int.from_bytes(body[1:end], signed=True)
+            raise SchemaNeeded(id, header_values.get(FINGERPRINT), optional=need == "optional")
         return format.to_json(payload, b"" if need == "no" else header_values[SCHEMA])
     except BothendsError:
         raise

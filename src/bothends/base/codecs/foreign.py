@@ -20,6 +20,7 @@ from bothends.errors import ConfigError, InvalidEvent, Undecodable
 from bothends.message import Message, Record
 
 Rule: TypeAlias = "str | Callable[[Message], str]"
+_Fields = dict[str, msgspec.Raw]
 _UNITS = {"ms": timedelta(milliseconds=1), "s": timedelta(seconds=1)}
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _NUMBER = re.compile(r"-?[0-9]{1,40}(\.[0-9]{1,40})?([eE][-+]?[0-9]{1,2})?")
@@ -151,9 +152,8 @@ class ForeignJson:
         if key is None and self.key and (other := _non_text_value(fields, self.key)) is not None:
             message = replace(message, key=other.encode())
         if time is None and self.time and (other := _non_text_value(fields, self.time)) is not None:
-            message = replace(
-                message, time=other if self.time_unit is None else _fractional_time_text(other, _UNITS[self.time_unit])
-            )
+            time = other if self.time_unit is None else _fractional_time_text(other, _UNITS[self.time_unit])
+            message = replace(message, time=time)
         if version is None and self.version and (other := _non_text_value(fields, self.version)) is not None:
             message = replace(message, version=_version(message, other, self.version))
         return replace(message, id=id, body=self._data(message, fields))
@@ -185,7 +185,7 @@ class ForeignJson:
         except Undecodable:
             return False
 
-    def _fields(self, record: Record) -> dict[str, msgspec.Raw]:
+    def _fields(self, record: Record) -> _Fields:
         """Returns the top-level fields, each still undecoded. Empty if no rule names a field."""
         if record.value is None or not self._names_fields():
             return {}
@@ -194,7 +194,7 @@ class ForeignJson:
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise Undecodable(f"record {':'.join(map(str, record.origin))} is no JSON object: {error}") from error
 
-    def _data(self, message: Message, fields: dict[str, msgspec.Raw]) -> bytes | None:
+    def _data(self, message: Message, fields: _Fields) -> bytes | None:
         if self.data is None or message.body is None:
             return message.body
         data = _field(fields, self.data)
@@ -253,13 +253,11 @@ def for_every_record(format: ForeignJson) -> ForeignJson:
     return format
 
 
-_object = msgspec.json.Decoder(dict[str, msgspec.Raw])
+_object = msgspec.json.Decoder(_Fields)
 _list = msgspec.json.Decoder(list[msgspec.Raw])
 
 
-def _required_value(
-    message: Message, fields: dict[str, msgspec.Raw], what: str, rule: Rule | None, reason: str = "undecodable"
-) -> str:
+def _required_value(message: Message, fields: _Fields, what: str, rule: Rule | None, reason: str = "undecodable") -> str:
     """Returns the text that ``rule`` extracts from a foreign message. Raises Undecodable if there is none, or if CloudEvents
     does not allow it."""
     value = _apply_rule(message, fields, what, rule, reason)
@@ -272,13 +270,7 @@ def _required_value(
     return value
 
 
-def _apply_rule(
-    message: Message,
-    fields: dict[str, msgspec.Raw],
-    what: str,
-    rule: Rule | None,
-    reason: str = "undecodable",
-) -> str | None:
+def _apply_rule(message: Message, fields: _Fields, what: str, rule: Rule | None, reason: str = "undecodable") -> str | None:
     if rule is None:
         return None
     if isinstance(rule, str):
@@ -295,7 +287,7 @@ def _apply_rule(
         raise Undecodable(f"record {_position(message)}: the {what} rule {name} raised {error!r}", reason=reason) from error
 
 
-def _field(fields: dict[str, msgspec.Raw], path: str) -> msgspec.Raw | None:
+def _field(fields: _Fields, path: str) -> msgspec.Raw | None:
     """Returns the field named ``path``, or the nested field that the dotted path leads to; still undecoded."""
     if path in fields:
         return fields[path]
@@ -337,7 +329,7 @@ def _text(raw: msgspec.Raw | None) -> str | None:
     return None
 
 
-def _non_text_value(fields: dict[str, msgspec.Raw], rule: Rule) -> str | None:
+def _non_text_value(fields: _Fields, rule: Rule) -> str | None:
     """Returns a field that is neither text nor an integer: ``4711.0`` as ``4711``, any other value as its canonical JSON.
     Returns None for a function, an absent field and null."""
     raw = _field(fields, rule) if isinstance(rule, str) else None

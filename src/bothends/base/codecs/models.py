@@ -137,9 +137,8 @@ def has_plain_bytes(cls: Any) -> bool:
             return (part.get("ser_json_bytes", "utf8"), part.get("val_json_bytes", "utf8")) not in _PLAIN_BYTES
         schema_type = str(part.get("type"))
         after_model = schema_type == "function-after" and part["schema"]["type"] == "model"
-        return ("serialization" in part or (schema_type.startswith("function-") and not after_model)) and _mentions(
-            part, is_bytes
-        )
+        has_own_code = "serialization" in part or (schema_type.startswith("function-") and not after_model)
+        return has_own_code and _mentions(part, is_bytes)
 
     return _mentions(cls.__pydantic_core_schema__, is_bytes) and not _mentions(cls.__pydantic_core_schema__, is_custom)
 

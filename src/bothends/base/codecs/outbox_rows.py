@@ -359,10 +359,7 @@ def _version(explicit_version: int | None, declared: EventType | None) -> int:
 
 
 def _attributes(
-    subject: str | None,
-    correlation_id: str | None,
-    causation_id: str | None,
-    traceparent: str | None,
+    subject: str | None, correlation_id: str | None, causation_id: str | None, traceparent: str | None
 ) -> dict[str, str]:
     attributes: dict[str, str] = {}
     for name, attribute, value in (

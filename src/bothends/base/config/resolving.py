@@ -214,11 +214,8 @@ def unknown_variables(services: Sequence[DeclaredServiceSettings]) -> list[str]:
     usually misspelt names."""
     known = {"BOTHENDS_APP"} | {f"BOTHENDS_{name.upper()}" for name in DECLARED}
     known |= {_variable(service.name, name) for service in services for name in DECLARED}
-    return sorted(
-        name
-        for name in os.environ
-        if name.startswith("BOTHENDS_") and not name.startswith("BOTHENDS_TEST_") and name.removesuffix("_FILE") not in known
-    ) + unused_tables(services)
+    ours = [name for name in os.environ if name.startswith("BOTHENDS_") and not name.startswith("BOTHENDS_TEST_")]
+    return sorted(name for name in ours if name.removesuffix("_FILE") not in known) + unused_tables(services)
 
 
 def app_name(given: str | None = None) -> str:

@@ -108,6 +108,10 @@ def _setting(kind: type, default: Any, doc: str, **rest: Any) -> Any:
     return field(default=default, metadata={"kind": kind, "doc": doc, **rest})
 
 
+def _seconds(default: float, doc: str, *, low: float, high: float) -> Any:
+    return _setting(float, default, doc, unit="seconds", low=low, high=high)
+
+
 @dataclass(frozen=True, slots=True)
 class Settings:
     """The values of all settings for one service. ``origins`` says where each came from (``default`` if it was not set).
@@ -159,11 +163,9 @@ class Settings:
         int, 8, "Number of partitions of topics that `topics create` and `--create-topics` create.", low=1, high=10_000
     )
     create_topics: bool = _setting(bool, False, "Create missing topics at start (for development).")
-    stop_timeout_s: float = _setting(
-        float,
+    stop_timeout_s: float = _seconds(
         20.0,
         "How long running handlers may take at a stop. The others are then rolled back, and the process ends within 3 s.",
-        unit="seconds",
         low=0,
         high=86_400,
     )
@@ -204,22 +206,18 @@ class Settings:
     replace_at_mb: int = _setting(
         int, 0, "The same, when its resident memory has reached this size; 0: never.", unit="megabytes", low=0, high=10_000_000
     )
-    lease_s: float = _setting(
-        float,
+    lease_s: float = _seconds(
         4.0,
         "How long a process that no longer responds keeps its share of the keys, before others take it over.",
-        unit="seconds",
         low=1,
         high=60,
     )
-    transaction_s: float = _setting(
-        float,
+    transaction_s: float = _seconds(
         0.05,
         "How long a transaction with several messages of a consumer may take. A worker measures its handlers "
         "and gives a transaction as many messages as fit, at most `batch_max`; a message that takes longer has a "
         "transaction of its own. Shorter: locks are held for less time. Longer: fewer commits. On PostgreSQL, a saga's "
         "own transactions get at least 0.2 seconds.",
-        unit="seconds",
         low=0.001,
         high=60,
     )
@@ -253,29 +251,20 @@ class Settings:
     relay_batch_max: int = _setting(
         int, 2000, "Largest number of events that the relay takes from the outbox at once.", low=1, high=10_000
     )
-    poll_busy_s: float = _setting(
-        float,
-        0.003,
-        "How long the relay waits between two reads of the outbox while events come.",
-        unit="seconds",
-        low=0.001,
-        high=10,
+    poll_busy_s: float = _seconds(
+        0.003, "How long the relay waits between two reads of the outbox while events come.", low=0.001, high=10
     )
-    poll_idle_s: float = _setting(float, 0.05, "The same, after a second without events.", unit="seconds", low=0.001, high=60)
-    purge_interval_s: float = _setting(
-        float,
+    poll_idle_s: float = _seconds(0.05, "The same, after a second without events.", low=0.001, high=60)
+    purge_interval_s: float = _seconds(
         60.0,
         "How often a worker removes rows that are older than their retention; 0: only `bothends purge` does.",
-        unit="seconds",
         low=0,
         high=86_400,
     )
-    purge_grace_s: float = _setting(
-        float,
+    purge_grace_s: float = _seconds(
         300.0,
         "How long after its start a worker waits before it purges. Messages that the broker delivers again "
         "after a pause are compared with the inbox first.",
-        unit="seconds",
         low=0,
         high=86_400,
     )
@@ -302,19 +291,17 @@ class Settings:
     alert_webhook_url: str | None = _setting(
         str, None, "The address to which `bothends metrics --port` posts alerts.", secret=True, high=4096
     )
-    alert_after_s: float = _setting(
-        float,
+    alert_after_s: float = _seconds(
         60.0,
         "How long a problem must last before its alert begins, and be gone before it ends. Dead letters alert at once.",
-        unit="seconds",
         low=0,
         high=86_400,
     )
-    alert_dead_age_s: float = _setting(
-        float, 3600.0, "The age at which an open dead letter raises a second alert.", unit="seconds", low=0, high=604_800
+    alert_dead_age_s: float = _seconds(
+        3600.0, "The age at which an open dead letter raises a second alert.", low=0, high=604_800
     )
-    alert_drain_s: float = _setting(
-        float, 900.0, "How long a backlog may take to clear before it raises an alert.", unit="seconds", low=1, high=604_800
+    alert_drain_s: float = _seconds(
+        900.0, "How long a backlog may take to clear before it raises an alert.", low=1, high=604_800
     )
     runtime_dir: str | None = _setting(
         str,
@@ -336,12 +323,10 @@ class Settings:
         "Where `metrics_port` and `bothends metrics` listen. In a container, use `0.0.0.0`. The port has no login.",
         high=255,
     )
-    stuck_s: float = _setting(
-        float,
+    stuck_s: float = _seconds(
         60.0,
         "How long a loop may be stuck, while database and broker answer, before `/livez` fails. For `/readyz` "
         "they are asked six times in this period.",
-        unit="seconds",
         low=1,
         high=3600,
     )
@@ -352,11 +337,9 @@ class Settings:
         choices=("auto", "json", "text"),
     )
     log_level: str = _setting(str, "info", "The lowest level that is logged.", choices=("debug", "info", "warning", "error"))
-    log_counts_s: float = _setting(
-        float,
+    log_counts_s: float = _seconds(
         60.0,
         "How often a process logs its counts (processed, duplicates, published ...); 0: only at its end.",
-        unit="seconds",
         low=0,
         high=86_400,
     )
@@ -404,9 +387,8 @@ def reference() -> str:
     ]
     for setting in DECLARED.values():
         default = "none" if setting.default is None else f"`{setting.default}`" if setting.default != "" else "empty"
-        lines.append(
-            f"| `{setting.name}` | `BOTHENDS_{setting.name.upper()}` | {setting.wants()} | {default} | {setting.doc} |"
-        )
+        variable = f"BOTHENDS_{setting.name.upper()}"
+        lines.append(f"| `{setting.name}` | `{variable}` | {setting.wants()} | {default} | {setting.doc} |")
     lines += [
         "",
         "Two more are read before any service is known: `BOTHENDS_APP` (or `[tool.bothends] app`), the "

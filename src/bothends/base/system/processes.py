@@ -136,14 +136,8 @@ def _ask(*command: str) -> str:
     import subprocess  # never needed on Linux
 
     try:
-        completed = subprocess.run(
-            command,
-            capture_output=True,
-            text=True,
-            timeout=_ASK_S,
-            check=False,
-            env={**os.environ, "TZ": "UTC", "LC_ALL": "C"},
-        )
+        environment = {**os.environ, "TZ": "UTC", "LC_ALL": "C"}
+        completed = subprocess.run(command, capture_output=True, text=True, timeout=_ASK_S, check=False, env=environment)
         return completed.stdout.strip()
     except (OSError, subprocess.TimeoutExpired):
         return ""

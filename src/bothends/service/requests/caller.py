@@ -79,9 +79,8 @@ class DbRequestReplyClient:
         if os.getpid() not in self._pollers:
             settings = self._settings or resolve(self._service)
             store = open_store(need_database(settings), self._schema)
-            self._pollers.setdefault(
-                os.getpid(), _ReplyPoller(store, database_of(store.url, self._schema), settings.runtime_dir)
-            )
+            poller = _ReplyPoller(store, database_of(store.url, self._schema), settings.runtime_dir)
+            self._pollers.setdefault(os.getpid(), poller)
         return self._pollers[os.getpid()]
 
 

@@ -7,19 +7,9 @@ from fnmatch import fnmatchcase
 
 import msgspec
 
+from bothends.base.codecs import requests
 from bothends.base.codecs.outbox_rows import OutboxRow
-from bothends.base.codecs.requests import (
-    DEADLINE,
-    REPLY_QUEUE,
-    REPLY_TO,
-    REQUEST_ID,
-    REQUEST_SOURCE,
-    TO_QUEUES,
-    WAITING,
-    EncodedReply,
-    is_reply_queue,
-    is_reply_topic,
-)
+from bothends.base.codecs.requests import EncodedReply
 from bothends.base.events import queue_of
 from bothends.base.ids import uuid7
 from bothends.telemetry import logs
@@ -29,7 +19,7 @@ _AMQP_NAME_MAX = 255
 _ID_MAX = 1_024
 
 
-def is_over(asked: Mapping[str, bytes], now: str, header: str = DEADLINE) -> bool:
+def is_over(asked: Mapping[str, bytes], now: str, header: str = requests.DEADLINE) -> bool:
     """Returns whether a request with the headers ``asked`` has a deadline before ``now`` (RFC 3339)."""
     try:
         return datetime.fromisoformat(asked.get(header, b"").decode()) < datetime.fromisoformat(now)
@@ -42,28 +32,20 @@ def reply_row(
 ) -> OutboxRow | None:
     """Returns the outbox row for the reply to the request ``id``, whose headers are ``asked``. Logs a warning and returns None
     if the reply address does not match the patterns in ``allowed``, or is not a reply topic or queue."""
-    topic = asked[REPLY_TO].decode(errors="replace")
+    topic = asked[requests.REPLY_TO].decode(errors="replace")
     if not any(fnmatchcase(topic, pattern) for pattern in allowed):
-        _log.warning(
-            "reply_undeliverable",
-            request=id,
-            to=topic[:_AMQP_NAME_MAX],
-            do="if this caller may get answers, add its address to the consumer's reply_to=",
-        )
+        advice = "if this caller may get answers, add its address to the consumer's reply_to="
+        _log.warning("reply_undeliverable", request=id, to=topic[:_AMQP_NAME_MAX], do=advice)
         return None
-    request_id = asked.get(REQUEST_ID) or asked.get("ce_id") or id.encode()
-    headers = [(REQUEST_ID, request_id), (REQUEST_SOURCE, asked.get("ce_source", b""))]
+    request_id = asked.get(requests.REQUEST_ID) or asked.get("ce_id") or id.encode()
+    headers = [(requests.REQUEST_ID, request_id), (requests.REQUEST_SOURCE, asked.get("ce_source", b""))]
     headers += [(name, asked[name]) for name in ("ce_correlationid", "ce_traceparent") if name in asked]
-    if (queue := queue_of(topic)) and len(queue.encode()) <= _AMQP_NAME_MAX and is_reply_queue(queue):
-        topic = TO_QUEUES
-        headers.append((REPLY_QUEUE, queue.encode()))
-    elif not is_reply_topic(topic):
-        _log.warning(
-            "reply_undeliverable",
-            request=id,
-            to=topic[:_AMQP_NAME_MAX],
-            do="let the caller name a topic or queue that ends with '.replies'",
-        )
+    if (queue := queue_of(topic)) and len(queue.encode()) <= _AMQP_NAME_MAX and requests.is_reply_queue(queue):
+        topic = requests.TO_QUEUES
+        headers.append((requests.REPLY_QUEUE, queue.encode()))
+    elif not requests.is_reply_topic(topic):
+        advice = "let the caller name a topic or queue that ends with '.replies'"
+        _log.warning("reply_undeliverable", request=id, to=topic[:_AMQP_NAME_MAX], do=advice)
         return None
     return OutboxRow(
         id=uuid7(),
@@ -98,7 +80,7 @@ def waiting_commands(commands: Sequence[str], headers: Mapping[str, bytes]) -> l
     """Returns the command types whose consumers are blocked while the handler of a message with these ``headers`` waits:
     the ``commands`` of its own consumer, and those of its callers."""
     try:
-        callers = msgspec.json.decode(headers.get(WAITING, b"[]"), type=list[str])
+        callers = msgspec.json.decode(headers.get(requests.WAITING, b"[]"), type=list[str])
     except (msgspec.DecodeError, UnicodeError):  # another program's header of that name
         callers = []
     return sorted({*callers, *commands})

@@ -202,10 +202,9 @@ class RequestReplyCall:
             yield from record_call(store.admin, run.message._replace(name=ASK + self.id), run.key_digest, reply, is_new=is_new)
 
     def _is_in_database_of(self, run: HandlerOutgoingAskTracker, store: Store) -> bool:
-        other = run.store
-        return self._outbox.service == run.service or database_of(store.url, store.schema) == database_of(
-            other.url, other.schema
-        )
+        if self._outbox.service == run.service:
+            return True
+        return database_of(store.url, store.schema) == database_of(run.store.url, run.store.schema)
 
     def note_outage(self, store: Store, timeout: ReplyTimeout) -> None:
         """Records on the handler's run that this request timed out because the handler's own database, ``store``, was
