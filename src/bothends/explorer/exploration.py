@@ -235,9 +235,8 @@ def _of_function(
     rehearsal.before(lambda: _scout(scout))
     with KERNEL.exempt():
         url = project.read_database()
-    refused = [
-        attempt for attempt in scout.guard.attempts if attempt.text.startswith("a call ")
-    ]  # databases get stand-ins only now
+    # Databases get stand-ins only now.
+    refused = [attempt for attempt in scout.guard.attempts if attempt.text.startswith("a call ")]
     refused += [attempt for attempt in scout.guard.attempts if attempt.action is SideEffectKind.LASTS]
     simulation = replace(scout, url=url or scratch_file(), modules=project.module_names(), refused_before=refused)
     project.scene = simulation

@@ -132,9 +132,8 @@ def _rehearse(work: Callable[[], object], attempts: dict[RefusedSideEffect, None
             result = _listen(receiver, limit_s, attempts)
         finally:
             _end(child, receiver)
-        attempts |= dict.fromkeys(
-            refusal.as_attempt() for refusal in read_refusals(pipe[0])
-        )  # of a hung child, or of finalizers
+        # The refusals of a hung child, or of finalizers.
+        attempts |= dict.fromkeys(refusal.as_attempt() for refusal in read_refusals(pipe[0]))
     return result
 
 
@@ -147,12 +146,10 @@ def _listen(receiver: Connection, limit_s: float | None, attempts: dict[RefusedS
                 return message
             attempts |= dict.fromkeys(message[: _ATTEMPTS_MAX - len(attempts)])
     except EOFError:
-        return _SandboxedChildResult(
-            failure="the rehearsal under the kernel's guard has crashed; some libraries do not survive a fork"
-        )
-    return _SandboxedChildResult(
-        failure="the rehearsal under the kernel's guard waited for a thread that a fork lacks; rehearse=False skips it"
-    )
+        failure = "the rehearsal under the kernel's guard has crashed; some libraries do not survive a fork"
+    else:
+        failure = "the rehearsal under the kernel's guard waited for a thread that a fork lacks; rehearse=False skips it"
+    return _SandboxedChildResult(failure=failure)
 
 
 def _end(child: int, receiver: Connection) -> None:

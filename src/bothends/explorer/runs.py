@@ -125,11 +125,8 @@ class SimulatedRun:
         self._order = deque(plan.order if isinstance(plan, FixedDeliveryOrderPlan) else ())
         """Messages that are delivered ahead of their turn."""
         self._errors: list[tuple[str, str]] = []
-        usual = (
-            None
-            if isinstance(plan, MessageRacePlan) and plan.task is not None and not plan.is_of_follow_up
-            else simulation.usual
-        )
+        races_usual_task = isinstance(plan, MessageRacePlan) and plan.task is not None and not plan.is_of_follow_up
+        usual = None if races_usual_task else simulation.usual
         self._follow_ups = None if usual is None else TasksEnqueuedAfterFault(outside, usual, simulation.ignore)
         self._follow_before_s = math.inf if simulation.then is None else _AFTERWARDS_S
         jobs = () if isinstance(plan, FixedDeliveryOrderPlan) and not plan.jobs else simulation.jobs
@@ -150,11 +147,10 @@ class SimulatedRun:
                 self._broker.create_topic(topic, 1)
         if (own := simulation.own) is not None:
             changed = simulation.memory.changed if simulation.detailed else list
-            simulation.own_run = (
-                UserKafkaLoopRunner(own, simulation, changed, self._broker)
-                if own.is_loop
-                else TaskDeliverySimulator(own, simulation, changed)
-            )
+            if own.is_loop:
+                simulation.own_run = UserKafkaLoopRunner(own, simulation, changed, self._broker)
+            else:
+                simulation.own_run = TaskDeliverySimulator(own, simulation, changed)
 
     def play(self, published: Callable[[SimulatedRun], None] | None) -> None:
         """Runs relay and worker until no work is left. Calls ``published`` after the relay's first pass. Raises EndlessRun and
@@ -197,7 +193,7 @@ class SimulatedRun:
             if self._living(WORKER, self._release) or self._redrive() or self._timers.fire_next():
                 continue
             self._timers.begin_generations()
-            if not self._living(WORKER, self._next_job):
+            if not self._living(WORKER, self._timetable.advance):
                 return
 
     def _living(self, process: str, do: Callable[[], bool]) -> bool:
@@ -255,9 +251,8 @@ class SimulatedRun:
             elif isinstance(runner, TaskDeliverySimulator) and plan.other.consumer == runner.code.name:
                 runner.deliver_beside(plan.other.message)
             else:
-                next(intake for intake in self._intakes if intake.consumer.name == plan.other.consumer).deliver_beside(
-                    plan.other.message
-                )
+                intake = next(intake for intake in self._intakes if intake.consumer.name == plan.other.consumer)
+                intake.deliver_beside(plan.other.message)
 
     def _run_task(self, plan: MessageRacePlan) -> bool:
         step = self.recording.boundaries[plan.task or 0]
@@ -421,9 +416,6 @@ class SimulatedRun:
             self.recording.consumer = self.recording.message = ""
             self.recording.note("passes", f"{timedelta(seconds=round(by_s))} passes, until a delayed event or a retry is due")
         return True
-
-    def _next_job(self) -> bool:
-        return self._timetable.advance()
 
     def _plan_job(self, job: Consumer, now_s: int) -> None:
         plan_job(next(intake.plan for intake in self._intakes if intake.consumer is job), self._database.anchor, now_s)

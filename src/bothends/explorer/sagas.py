@@ -86,12 +86,10 @@ def check_rows(saga: SagaDefinition, rows: Iterable[SagaRow], redactor: Redactor
         searched += len(page)
         advance(len(page))
     total.notes.add(f"searched from {amount(searched, 'open instance')}")
-    counted = [
-        replace(
-            finding, ending=(*finding.ending, f"this can happen to {amount(counts[text], 'open instance')}, such as {key!r}")
-        )
-        for text, (key, finding) in findings.items()
-    ]
+    counted = []
+    for text, (key, finding) in findings.items():
+        reach = f"this can happen to {amount(counts[text], 'open instance')}, such as {key!r}"
+        counted.append(replace(finding, ending=(*finding.ending, reach)))
     return _build_report(saga, total, counted, guard)
 
 
@@ -134,9 +132,8 @@ def _as_finding(saga: SagaDefinition, flaw: SagaFlaw, *, shows_content: bool = T
     instance = flaw.visit.node.instance
     if flaw.kind == "invariant" and instance.state is not None:
         done = ", ".join(step.name for step in instance.steps if step.status == "done")
-        ending.append(
-            f"{instance.stage} with {_describe(instance.state, shows_content)}; done and not undone: {done or 'none'}"
-        )
+        state = _describe(instance.state, shows_content)
+        ending.append(f"{instance.stage} with {state}; done and not undone: {done or 'none'}")
     where = None
     if flaw.error is not None:
         if shows_content:
@@ -163,13 +160,10 @@ def _build_story(saga: SagaDefinition, flaw: SagaFlaw, shows_content: bool) -> I
             text = text.replace(type(signal.value).__qualname__, f"{signal.value!r:.200}")
         yield FindingStoryLine("outside", text)
         if visit.change is not None:
-            acts = [
-                f"{_VERBS[outgoing.role]} {_describe(outgoing.message, shows_content)}" for outgoing in visit.change.outgoing
-            ]
-            acts += [
-                f"expects {' or '.join(wait.types)}" for wait in instance.waits if wait not in visit.before.node.instance.waits
-            ]
-            if instance.stage not in ("running", visit.before.node.instance.stage):
+            before = visit.before.node.instance
+            acts = [f"{_VERBS[sent.role]} {_describe(sent.message, shows_content)}" for sent in visit.change.outgoing]
+            acts += [f"expects {' or '.join(wait.types)}" for wait in instance.waits if wait not in before.waits]
+            if instance.stage not in ("running", before.stage):
                 acts.insert(0, "finishes" if instance.stage == "finished" else "aborts")
             if acts or visit.change.handled:
                 yield FindingStoryLine(saga.name, ", ".join(acts) or "sends nothing")

@@ -81,11 +81,8 @@ class FaultSearch:
         try:
             return self._report(name)
         except CheckerEndedThreadError:
-            reasons = [
-                finding
-                for finding in refused(self.refusals, self.simulation.own)
-                if finding.cause is FindingCause.LASTING_THREAD
-            ]
+            refusals = refused(self.refusals, self.simulation.own)
+            reasons = [finding for finding in refusals if finding.cause is FindingCause.LASTING_THREAD]
             return Report(name, 0, self.runs, 0, (), self.depth, self.simulation.seed, True, unchecked=tuple(reasons[:1]))
 
     def _report(self, name: str) -> Report:
@@ -113,9 +110,8 @@ class FaultSearch:
         noted += closing_notes(simulation)
         if self.repeat_is_new:
             noted.append("a repeat counts as a new request, so what it does a second time is no finding")
-        noted += [
-            f"nothing is accepted for --accept, since no harm begins with {prefix!r}" for prefix in self.baseline.idle_wishes()
-        ]
+        for prefix in self.baseline.idle_wishes():
+            noted.append(f"nothing is accepted for --accept, since no harm begins with {prefix!r}")
         unchecked = tuple(finding for finding in findings if finding.cause in UNCHECKED)[:FINDINGS_MAX]
         left = not_tried(
             simulation, self.references, self.consumers, depth=self.depth, met=self.met, moot=self.moot, stalled=self.stalled
@@ -212,9 +208,8 @@ class FaultSearch:
         batch = next((b for b in recording.boundaries if b.users and len(recording.members(b.message)) > 1), None)
         if batch is None or self.budget <= REPEAT_FROM:
             return []
-        ending, is_refused = self._watch(
-            FixedDeliveryOrderPlan(ConsumerMessagePair(*pair) for pair in processed(self.undisturbed))
-        )
+        plan = FixedDeliveryOrderPlan(ConsumerMessagePair(*pair) for pair in processed(self.undisturbed))
+        ending, is_refused = self._watch(plan)
         if is_refused or (verdict := judge(ending, self.undisturbed, self.references.masks)).ok:
             return []
         self.failed += 1
@@ -296,10 +291,9 @@ class FaultSearch:
         that it comes later."""
         user_code = self.simulation.own
         recording = self.undisturbed.recording
-        closely = {name for name, consumer in self.consumers.items() if consumer.is_async} | (
-            {user_code.name} if user_code else set()
-        )
-        closely |= {occurrence.consumer for occurrence in recording.occurrences if occurrence.kind == "remembers"}
+        closely = {name for name, consumer in self.consumers.items() if consumer.is_async}
+        closely |= {user_code.name} if user_code else set()
+        closely |= {occurrence.consumer for occurrence in recording.noted("remembers")}
         for base, only in self._bases():
             for meeting, after in meetings(base.recording, self._lossy, closely, only):
                 if not self._applies(meeting):
@@ -342,9 +336,8 @@ class FaultSearch:
             verdict = verdict.only(lambda difference: difference.table in _tables(reversed_))
         evidence = replace(self._evidence(meeting, reference, ending, verdict), masks=masks)
         ends_like_one = twice is not None and self._judge_meeting(base, ending, self.references.masks).ok
-        follows = (
-            twice.harms if twice is not None and ends_like_one else frozenset()
-        )  # wrong only if a repeat is meant to count
+        # Wrong only if a repeat is meant to count.
+        follows = twice.harms if twice is not None and ends_like_one else frozenset()
         if self.ledger.note(self.assessor.of_meeting(evidence, follows)):
             self.failed += 1
 
@@ -412,20 +405,10 @@ class FaultSearch:
         duplicate_fails: bool = False,
     ) -> FailedRunEvidence:
         code_name = None if self.simulation.own is None else self.simulation.own.name
-        remembering = {
-            occurrence.consumer for occurrence in self.undisturbed.recording.occurrences if occurrence.kind == "remembers"
-        }
+        remembering = {occurrence.consumer for occurrence in self.undisturbed.recording.noted("remembers")}
+        masks = self.references.masks
         return FailedRunEvidence(
-            plan,
-            base,
-            ending,
-            verdict,
-            self.references.masks,
-            self.consumers,
-            self.trials,
-            duplicate_fails,
-            code_name,
-            remembering,
+            plan, base, ending, verdict, masks, self.consumers, self.trials, duplicate_fails, code_name, remembering
         )
 
     def _finding(self, candidate: FindingCandidate) -> Finding | None:
@@ -440,9 +423,9 @@ class FaultSearch:
                 again = self.references.verdict(ending, plan)
         except RunRefusedByGuard:
             return None
-        return (
-            None if again.ok else candidate.told(ending.recording, self.undisturbed.recording, self.simulation.own, self.traits)
-        )
+        if again.ok:
+            return None
+        return candidate.told(ending.recording, self.undisturbed.recording, self.simulation.own, self.traits)
 
 
 def _tables(verdict: RunVerdict) -> set[str]:

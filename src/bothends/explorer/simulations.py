@@ -304,12 +304,7 @@ class CheckerSimulation:
         recording = FaultInjectingRunRecorder({})
         recording.resume(run.recording)
         self._published = SimulatedRunCheckpoint(
-            recording,
-            run.log.copy(recording),
-            copy,
-            self.clock.passed_s,
-            self._chance.getstate(),
-            random.getstate(),
+            recording, run.log.copy(recording), copy, self.clock.passed_s, self._chance.getstate(), random.getstate()
         )
 
     def _ask_invariant(self) -> InvariantViolation | None:

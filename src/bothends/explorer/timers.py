@@ -58,9 +58,8 @@ class SimulatedTimerDriver:
         first = timers[0]
         self._recording.consumer = self._recording.message = ""
         self._recording.note("passes", f"{timedelta(seconds=round(first.wait_s))} passes, until a timer fires")
-        self._fire(
-            [timer for timer in timers if timer.generation == first.generation and timer.wait_s < first.wait_s + _MARGIN_S]
-        )
+        before_s = first.wait_s + _MARGIN_S
+        self._fire([timer for timer in timers if timer.generation == first.generation and timer.wait_s < before_s])
         return True
 
     def fire_all(self) -> None:

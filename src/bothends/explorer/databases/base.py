@@ -2,15 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, TypeVar
 
 from bothends.base.events import describe
 from bothends.errors import ConfigError
+from bothends.explorer.databases.saved_states import (
+    CheckerStateSnapshot,
+    add_published_events,
+    keys_of_once,
+    letters,
+    outside_calls,
+)
+from bothends.explorer.world.brokers import FaultyBroker
 from bothends.service import Service
 from bothends.service.jobs import JobRun
+from bothends.stores import Store
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Steps, run
+from bothends.testing.stand_ins import RecordedExternalCall
 
 T = TypeVar("T")
 
@@ -52,6 +62,17 @@ class BaseScratchDatabase:
             return answer
         finally:
             self._anchor.rollback()
+
+    def _add_messages_and_calls(
+        self,
+        saved_state: CheckerStateSnapshot,
+        stores: Sequence[Store],
+        broker: FaultyBroker,
+        calls: Iterable[RecordedExternalCall],
+    ) -> None:
+        self.ask(letters(saved_state, stores))
+        add_published_events(saved_state, broker, list(broker.log.topics()))
+        outside_calls(saved_state, calls, self.ask(keys_of_once(stores)))
 
 
 def _publisher_of(services: Sequence[Service], event: object) -> Service:

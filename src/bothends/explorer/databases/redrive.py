@@ -24,12 +24,9 @@ def redrive_dead(database: ScratchDatabase, *, disturbed: bool) -> bool:
 
 
 def _redrive_dead_of(store: Store, database: ScratchDatabase, reason: str) -> bool:
-    letter_ids = database.ask(
-        _open(
-            f"select id from {table(store, 'dead_letters')} where state = 'open' "
-            f"and reason {reason} order by id limit {LETTERS_MAX}"
-        )
-    )
+    dead_letters = table(store, "dead_letters")
+    query = f"select id from {dead_letters} where state = 'open' and reason {reason} order by id limit {LETTERS_MAX}"
+    letter_ids = database.ask(_open(query))
     moved = False
     for letter in letter_ids:
         try:

@@ -155,11 +155,9 @@ class VaryingColumnMasks(NamedTuple):
         if before == after:
             return []
         columns = undisturbed.columns.get(name) or disturbed.columns[name]
-        return [
-            TableDifference(
-                name, columns, tuple(sorted((before - after).elements())), tuple(sorted((after - before).elements()))
-            )
-        ]
+        missing = tuple(sorted((before - after).elements()))
+        surplus = tuple(sorted((after - before).elements()))
+        return [TableDifference(name, columns, missing, surplus)]
 
     def _compare_roughly(
         self, name: str, undisturbed: CheckerStateSnapshot, disturbed: CheckerStateSnapshot
@@ -353,9 +351,8 @@ def outside_calls(
     for number, call in enumerate(calls):
         if call.reads or call.effect is DuplicateCallCountMode.NONE:
             continue
-        honoured = call.effect is DuplicateCallCountMode.ONCE or (
-            call.key is not None and (not call.doubtful or call.key in once)
-        )
+        has_key = call.key is not None and (not call.doubtful or call.key in once)
+        honoured = call.effect is DuplicateCallCountMode.ONCE or has_key
         counted[call.target or ((call.name, call.key, call.arguments) if honoured else number)] = call
     rows: dict[str, list[dict[str, str]]] = {}
     for call in counted.values():

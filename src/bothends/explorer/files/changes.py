@@ -127,10 +127,8 @@ class FileChangeRecorder:
     def _is_ignored(self, path: str) -> bool:
         for name in self._ignore:
             pattern = os.path.normpath(name)
-            if any(
-                fnmatchcase(spelling, pattern) or fnmatchcase(spelling, f"{pattern}/*")
-                for spelling in (path, self._relative(path))
-            ):
+            spellings = (path, self._relative(path))
+            if any(fnmatchcase(spelling, pattern) or fnmatchcase(spelling, f"{pattern}/*") for spelling in spellings):
                 self._ignored.add(name)
                 return True
         return False

@@ -271,9 +271,8 @@ class FileOverlayPatcher:
         they close."""
         if (guard := self._guard) is not None:
             overlay = FileSystemOverlay()
-            _CURRENT.operations = OverlayFileOps(
-                overlay, FileChangeRecorder(overlay, FaultInjectingRunRecorder({}), guard, (), set()), guard, {}
-            )
+            changes = FileChangeRecorder(overlay, FaultInjectingRunRecorder({}), guard, (), set())
+            _CURRENT.operations = OverlayFileOps(overlay, changes, guard, {})
             try:
                 gc.collect(generation)
             finally:
@@ -307,9 +306,8 @@ def _find_open_files(paths: Sequence[str]) -> list[io.FileIO]:
     objects = gc.get_objects() if any(map(os.path.isabs, paths)) else []
     logs = [getattr(handler, "stream", None) for handler in objects if issubclass(type(handler), logging.StreamHandler)]
     raw_logs = [log.buffer.raw for log in logs if type(log) is io.TextIOWrapper and type(log.buffer) is io.BufferedWriter]
-    files = [
-        file for file in objects if type(file) is io.FileIO and not file.closed and file.writable() and file not in raw_logs
-    ]
+    writable = [file for file in objects if type(file) is io.FileIO and not file.closed and file.writable()]
+    files = [file for file in writable if file not in raw_logs]
     return [file for file in files if not isinstance(file.name, int) and path_of(file.fileno()) in paths]
 
 

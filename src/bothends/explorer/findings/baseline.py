@@ -105,9 +105,8 @@ class AcceptedHarmsBaseline:
         def is_stale(code: str, harm: str) -> bool:
             return (code, harm) not in self._met and (depth == 2 or f" by {HarmTriggerKind.PAIR}" not in harm)
 
-        relevant = [
-            entry for entry in self.entries if entry.code in self.codes.values() and entry.found_by in ("", self.found_by)
-        ]
+        codes = self.codes.values()
+        relevant = [entry for entry in self.entries if entry.code in codes and entry.found_by in ("", self.found_by)]
         left = (replace(entry, harms=tuple(harm for harm in entry.harms if is_stale(entry.code, harm))) for entry in relevant)
         return [entry for entry in left if entry.harms]
 
@@ -168,11 +167,8 @@ def _name_of(user_code: StandaloneUserCode) -> str:
     written = user_code.written
     written = getattr(written, "view_class", None) or getattr(written, "cls", written)
     if isfunction(written) and "<locals>" in written.__qualname__:  # a decorator without functools.wraps hides the function
-        inner = [
-            value
-            for value in getclosurevars(written).nonlocals.values()
-            if isfunction(value) and value.__name__ != user_code.name
-        ]
+        enclosed = getclosurevars(written).nonlocals.values()
+        inner = [value for value in enclosed if isfunction(value) and value.__name__ != user_code.name]
         if len(inner) == 1 and inner[0].__qualname__ == inner[0].__name__:
             written = inner[0]
     if (owner := class_of(user_code.function)) is not None:  # the method may be inherited

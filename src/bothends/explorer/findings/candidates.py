@@ -114,15 +114,11 @@ class FindingCandidate:
             and describe_statement(b.text, users=b.users) == "notes that the outside call begins"
             for b in undisturbed.boundaries
         )
-        traits |= (
-            traits_of_rows(evidence)
-            | traits_of_threads(recording)
-            | (RemedySelectionCriteria.ONCE if once else RemedySelectionCriteria.ANY)
-        )
+        traits |= traits_of_rows(evidence) | traits_of_threads(recording)
+        traits |= RemedySelectionCriteria.ONCE if once else RemedySelectionCriteria.ANY
         traits |= RemedySelectionCriteria.STATUS if Fault.STATUS_503 in plan.values() else RemedySelectionCriteria.ANY
-        is_declared = (
-            self.cause is FindingCause.ACKNOWLEDGED_FIRST and own is not None and own.acknowledges_first
-        )  # by its decorator
+        # Declared by its decorator.
+        is_declared = self.cause is FindingCause.ACKNOWLEDGED_FIRST and own is not None and own.acknowledges_first
         where = None if is_declared else self._line_to_change(recording, undisturbed)
         return Finding(
             self.cause,

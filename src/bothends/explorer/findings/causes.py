@@ -341,11 +341,9 @@ def of_fault(evidence: FailedRunEvidence) -> FindingCause | None:
     plan = evidence.plan
     faults = set(evidence.plan.values())
     if isinstance(plan, MessageRacePlan) and plan.task is not None:
-        return (
-            _of_early_follow_up(evidence.undisturbed.recording, plan.task)
-            if plan.is_of_follow_up
-            else FindingCause.BEFORE_COMMIT
-        )
+        if plan.is_of_follow_up:
+            return _of_early_follow_up(evidence.undisturbed.recording, plan.task)
+        return FindingCause.BEFORE_COMMIT
     if Fault.MEETS in faults:
         if evidence.verdict.deadlock:
             return FindingCause.DEADLOCK
@@ -358,15 +356,17 @@ def of_fault(evidence: FailedRunEvidence) -> FindingCause | None:
 def _of_early_follow_up(late: FaultInjectingRunRecorder, queued: int) -> FindingCause:
     """Returns the cause of a failure in which a follow-up task, queued at boundary number ``queued``, ran early: before a
     commit of the attempt that queued it, or else before the next attempt."""
-    ends = (
-        occurrence.after for occurrence in late.occurrences if occurrence.after > queued and occurrence.kind in _ENDS_AN_ATTEMPT
-    )
     is_soon = (call := late.boundaries[queued].call) is not None and call.role is not None
-    if is_soon and any(
-        b.durable and b.kind in (FaultPointKind.COMMIT, FaultPointKind.SQL) for b in late.boundaries[queued : next(ends, None)]
-    ):
+    rest = late.boundaries[queued : _end_of_attempt(late, queued)]
+    if is_soon and any(b.durable and b.kind in (FaultPointKind.COMMIT, FaultPointKind.SQL) for b in rest):
         return FindingCause.BEFORE_COMMIT
     return FindingCause.TIMEOUT_AS_FAILURE if late.applied[-1].kind is FaultPointKind.CALL else FindingCause.RACE
+
+
+def _end_of_attempt(recording: FaultInjectingRunRecorder, number: int) -> int | None:
+    """Returns the number of the first boundary after the attempt that passes boundary ``number``, or None if it never ends."""
+    ends = (occurrence.after for occurrence in recording.occurrences if occurrence.kind in _ENDS_AN_ATTEMPT)
+    return next((end for end in ends if end > number), None)
 
 
 _OF_FAULT = {
@@ -388,12 +388,7 @@ def of_attempts(evidence: FailedRunEvidence) -> FindingCause | None:
     usual = [b for b in evidence.undisturbed.recording.boundaries if b.message == struck.message and is_effect(b)]
     fault = evidence.plan[struck.number]
     if struck.kind is FaultPointKind.CALL and (fault.is_failure or fault in (Fault.HAPPENED, Fault.STATUS_504)):
-        ends = (
-            occurrence.after
-            for occurrence in recording.occurrences
-            if occurrence.after > struck.number and occurrence.kind in _ENDS_AN_ATTEMPT
-        )
-        rest = recording.boundaries[struck.number + 1 : next(ends, None)]
+        rest = recording.boundaries[struck.number + 1 : _end_of_attempt(recording, struck.number)]
         if any(b.number in recording.followed for b in rest):
             rest = [b for b in rest + recording.boundaries[recording.follow_ups_from :] if b.number not in recording.followed]
         if {effect_of(b) for b in rest if is_effect(b) and b.message == struck.message} - set(map(effect_of, usual)):
@@ -492,7 +487,7 @@ def _of_loss(evidence: FailedRunEvidence) -> FindingCause | None:
     recording = evidence.ending.recording
     if evidence.repeated:
         return None
-    ended = {(occurrence.consumer, occurrence.message) for occurrence in recording.occurrences if occurrence.kind == "outcome"}
+    ended = {(occurrence.consumer, occurrence.message) for occurrence in recording.noted("outcome")}
     delivered = {(b.consumer, b.message) for b in recording.boundaries if b.kind is FaultPointKind.DELIVER}
     for pair in evidence.lacking:
         if pair in delivered and pair not in ended:
@@ -519,11 +514,8 @@ def _commits_apart(evidence: FailedRunEvidence) -> bool:
     attempt stop early."""
     subjects = evidence.subjects
     steps = (b for b in evidence.ending.recording.boundaries if b.consumer != evidence.own)
-    handler_commits = [
-        commit
-        for commit in commits_in(steps, evidence.plan)
-        if commit.step.users and not (commit.step.on_commit or commit.step.call)
-    ]
+    commits = commits_in(steps, evidence.plan)
+    handler_commits = [commit for commit in commits if commit.step.users and not (commit.step.on_commit or commit.step.call)]
     if any(not subjects or commit.subjects & subjects for commit in handler_commits):
         return True
     attempts = evidence.attempts

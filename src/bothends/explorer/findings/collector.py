@@ -160,12 +160,9 @@ class FindingCollector:
         return not (self.repeat_is_new and harm.by is HarmTriggerKind.REPEAT) or harm.how in (HarmKind.STUCK, HarmKind.BROKEN)
 
     def _cause_of(self, evidence: FailedRunEvidence) -> FindingCause:
-        user_code = self.own
-        return (
-            standalone_cause_of(evidence, user_code)
-            if user_code is not None and evidence.consumer == user_code.name
-            else cause_of(evidence)
-        )
+        if self.own is not None and evidence.consumer == self.own.name:
+            return standalone_cause_of(evidence, self.own)
+        return cause_of(evidence)
 
     def _is_explained(self, evidence: FailedRunEvidence) -> bool:
         """Returns whether the remedy of another finding fixes this run too. That holds for a race with the same result as a
@@ -212,12 +209,9 @@ class FindingCollector:
 
     def _add_those_without_faults(self, reported: list[_ReportedFinding]) -> None:
         for finding, harm in self._without_faults:
-            alike = (
-                entry
-                for entry in reported
-                if (entry.finding.cause, entry.finding.consumer) == (finding.cause, finding.consumer)
-            )
-            for entry in alike:
+            for entry in reported:
+                if (entry.finding.cause, entry.finding.consumer) != (finding.cause, finding.consumer):
+                    continue
                 calls = {other.tables for other in (*entry.shows, *entry.harms) if other.tables[0].startswith("call ")}
                 if not calls or harm.tables in calls:
                     entry.harms.add(harm)
@@ -247,18 +241,12 @@ def _choose(pool: Sequence[FindingCandidate]) -> list[FindingCandidate]:
     unshown = {
         candidate: _without(candidate.shows, chosen) for candidate in pool if not any(map(candidate.is_same_mistake, chosen))
     }
+
+    def urgency(candidate: FindingCandidate) -> tuple[object, ...]:
+        return _worst(unshown[candidate]), -len(unshown[candidate]), candidate.is_minor, candidate.length
+
     while unshown := {candidate: harms for candidate, harms in unshown.items() if harms}:
-        chosen.append(
-            min(
-                unshown,
-                key=lambda candidate: (
-                    _worst(unshown[candidate]),
-                    -len(unshown[candidate]),
-                    candidate.is_minor,
-                    candidate.length,
-                ),
-            )
-        )
+        chosen.append(min(unshown, key=urgency))
         unshown = {candidate: _without(harms, chosen[-1:]) for candidate, harms in unshown.items()}
     return sorted(chosen, key=lambda candidate: _worst(candidate.shows))
 

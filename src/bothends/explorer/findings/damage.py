@@ -69,9 +69,7 @@ class RepeatedCallRun(NamedTuple):
     def is_whole(self) -> bool:
         """Whether every call of the run completed without an error. A run in which a call fails until it has expired cannot
         serve as a reference."""
-        return self.ending.runaway is None and not any(
-            occurrence.kind == "raises" for occurrence in self.ending.recording.occurrences
-        )
+        return self.ending.runaway is None and not self.ending.recording.noted("raises")
 
 
 @dataclass(slots=True)
@@ -149,9 +147,8 @@ class RunDamageAssessor:
     def _left_behind(self, evidence: FailedRunEvidence, harms: Set[ObservedHarm], stuck: Set[ObservedHarm]) -> FailedRunDamage:
         """Returns the further ``harms`` of a run that never finished. They are reported only once the harms in ``stuck`` are
         accepted."""
-        return FailedRunDamage(
-            narrowed(replace(evidence, verdict=self._compare_states(evidence.ending)), harms), harms, follows=stuck
-        )
+        compared = replace(evidence, verdict=self._compare_states(evidence.ending))
+        return FailedRunDamage(narrowed(compared, harms), harms, follows=stuck)
 
     def _compare_states(self, ending: SimulatedRunResult) -> RunVerdict:
         """Compares the final state of a run with that of the undisturbed run, even if the run never finished."""

@@ -90,16 +90,14 @@ def _line(line: FindingStoryLine) -> dict[str, Any]:
 
 def as_junit(name: str, reports: Sequence[Report]) -> str:
     """Formats each case as a JUnit test case, whose findings are its failure. What could not be checked is its error."""
-    suite = ElementTree.Element(
-        "testsuite",
-        {
-            "name": f"bothends check {name}",
-            "tests": str(len(reports)),
-            "failures": str(sum(bool(report.findings) for report in reports)),
-            "errors": str(sum(bool(report.unchecked) for report in reports)),
-            "skipped": "0",
-        },
-    )
+    attributes = {
+        "name": f"bothends check {name}",
+        "tests": str(len(reports)),
+        "failures": str(sum(bool(report.findings) for report in reports)),
+        "errors": str(sum(bool(report.unchecked) for report in reports)),
+        "skipped": "0",
+    }
+    suite = ElementTree.Element("testsuite", attributes)
     for report in reports:
         case = ElementTree.SubElement(suite, "testcase", {"classname": name, "name": report.name})
         text = _without_controls(as_text(report))

@@ -179,12 +179,8 @@ class HarmClassifier(NamedTuple):
             actual = _column(surplus, place)
             if expected - actual and actual - expected:
                 changed = True
-                yield (
-                    name,
-                    HarmKind.LOST
-                    if self._falls_short(table, name, expected - actual, actual - expected)
-                    else HarmKind.DIFFERENT,
-                )
+                is_short = self._falls_short(table, name, expected - actual, actual - expected)
+                yield name, HarmKind.LOST if is_short else HarmKind.DIFFERENT
         if not changed:  # the same values, in other rows
             yield "", HarmKind.DIFFERENT
 

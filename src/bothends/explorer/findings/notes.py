@@ -42,9 +42,9 @@ def notes(simulation: CheckerSimulation, undisturbed: SimulatedRunResult, consum
         shown("path", path) for call in calls if call.effect is DuplicateCallCountMode.FILE for _, path in call.arguments
     ]:
         yield f"changes of files go to a scratch folder: {listed(paths)}"
-    if folders := [occurrence.text for occurrence in undisturbed.recording.occurrences if occurrence.kind == KEEPS]:
+    if folders := [occurrence.text for occurrence in undisturbed.recording.noted(KEEPS)]:
         yield f"taken for caches or a library's own files, and not compared: those in {listed(folders)}"
-    if any(occurrence.kind == "atexit" for occurrence in undisturbed.recording.occurrences):
+    if undisturbed.recording.noted("atexit"):
         yield "what the code gives to atexit.register does not run, and is not checked"
     keyed = [b for b in undisturbed.recording.boundaries if b.call is not None and b.call.key and not b.call.doubtful]
     messages: dict[object, set[str]] = {}
@@ -60,7 +60,7 @@ def notes(simulation: CheckerSimulation, undisturbed: SimulatedRunResult, consum
             yield f"undisturbed, {occurrence.message} is {occurrence.text}"
     if raised := [f"{occurrence.message} raises {occurrence.text}" for occurrence in _errors_of_calls(simulation, undisturbed)]:
         yield f"undisturbed, {listed(raised)}; it is made again, and what that attempt skips is not checked"
-    if logged := [occurrence.text for occurrence in undisturbed.recording.occurrences if occurrence.kind == "logs"]:
+    if logged := [occurrence.text for occurrence in undisturbed.recording.noted("logs")]:
         yield f"undisturbed, the code logs an error: {listed(logged)}"
 
 
@@ -68,11 +68,7 @@ def _errors_of_calls(simulation: CheckerSimulation, undisturbed: SimulatedRunRes
     """Returns the errors that the checked function raised in the undisturbed run, for calls that succeeded in a later
     attempt."""
     recording = undisturbed.recording
-    errors = (
-        occurrence
-        for occurrence in recording.occurrences
-        if occurrence.kind == "raises" and occurrence.message in recording.accepted
-    )
+    errors = (occurrence for occurrence in recording.noted("raises") if occurrence.message in recording.accepted)
     return [] if simulation.project is None else list(errors)
 
 
@@ -82,14 +78,12 @@ def _idle_items(simulation: CheckerSimulation, recording: FaultInjectingRunRecor
     user_code = simulation.own
     if user_code is not None and user_code.is_plain:
         working = {b.message for b in recording.boundaries if b.users and b.durable}
-        working |= {occurrence.message for occurrence in recording.occurrences if occurrence.kind == "outcome"}
+        working |= {occurrence.message for occurrence in recording.noted("outcome")}
         calls = [user_code.label(number) for number in range(1, len(user_code.messages) + 1)]
         for name in calls if working.intersection(calls) else ():
             if name not in working:
                 yield f"undisturbed, {name} changes nothing, so little is tried with it"
-    handled = {occurrence.message for occurrence in recording.occurrences if occurrence.kind == "ran"} | {
-        name for _, name in recording.given_up
-    }
+    handled = {occurrence.message for occurrence in recording.noted("ran")} | {name for _, name in recording.given_up}
     handled |= {b.message for b in recording.boundaries if b.kind is FaultPointKind.POLL}
     kinds = set(map(kind_of_message, handled))
     if handled and (idle := [kind for kind in simulation.database.given_types if kind not in kinds]):
@@ -127,11 +121,7 @@ def not_tried(
     """
     recording = references.undisturbed.recording
     user_code = simulation.own
-    ran = {
-        (occurrence.consumer, occurrence.message.rpartition(" #")[0])
-        for occurrence in recording.occurrences
-        if occurrence.kind == "ran"
-    }
+    ran = {(occurrence.consumer, occurrence.message.rpartition(" #")[0]) for occurrence in recording.noted("ran")}
     idle = [
         (consumer, kind)
         for consumer in consumers.values()
@@ -176,7 +166,7 @@ def not_tried(
         yield f"the values of {listed(varying)}, which differ from run to run (an invariant can judge them)"
     if ignored := [name for name in simulation.ignore if name in simulation.ignored]:
         yield f"what is ignored ({listed(ignored)})"
-    if endless := [occurrence.text for occurrence in recording.occurrences if occurrence.kind == ENDLESS]:
+    if endless := [occurrence.text for occurrence in recording.noted(ENDLESS)]:
         yield f"more than {GENERATIONS_MAX} timers in a row of which each sets the next ({listed(endless)})"
     if depth == 1:
         yield "two faults in one run (--depth 2)"

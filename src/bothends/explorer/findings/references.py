@@ -96,10 +96,8 @@ class ReferenceRunComparer:
         verdict = judge(self._in(order, 1), ending, self.masks)
         if verdict.ok or ending.recording.sweeps == 1:
             return verdict
-        others = {
-            difference.table: difference
-            for difference in judge(self._in(order, ending.recording.sweeps), ending, self.masks).differences
-        }
+        after_all = judge(self._in(order, ending.recording.sweeps), ending, self.masks)
+        others = {difference.table: difference for difference in after_all.differences}
         return verdict.only(
             lambda difference: difference.table in others and self._share_a_fault(difference, others[difference.table])
         )
@@ -117,9 +115,8 @@ class ReferenceRunComparer:
         return self._in_order[key]
 
     def _is_doubled(self, difference: TableDifference) -> bool:
-        return len(difference.surplus) > len(difference.missing) and bool(
-            self.undisturbed.saved_state.rows.get(difference.table)
-        )
+        rows = self.undisturbed.saved_state.rows
+        return len(difference.surplus) > len(difference.missing) and bool(rows.get(difference.table))
 
     def _is_left_undone(self) -> Callable[[TableDifference], bool]:
         """Returns a test for whether a difference is work that no run of a job has done, as opposed to work that a later run

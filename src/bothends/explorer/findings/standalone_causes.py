@@ -28,12 +28,8 @@ def without_faults(code: StandaloneUserCode, ending: SimulatedRunResult) -> Find
     undisturbed run."""
     recording = ending.recording
     steps = [b for b in recording.boundaries if b.consumer == code.name and b.message]
-    errors = [occurrence.text for occurrence in recording.occurrences if occurrence.kind == "raises"]
-    refusals = [
-        occurrence.text
-        for occurrence in recording.occurrences
-        if occurrence.kind == "outcome" and occurrence.consumer == code.name
-    ]
+    errors = [occurrence.text for occurrence in recording.noted("raises")]
+    refusals = [occurrence.text for occurrence in recording.noted("outcome") if occurrence.consumer == code.name]
     remedy = ""
     if ending.runaway is not None and errors:
         others_pass = code.is_loop and len({b.message for b in steps}) > 1
@@ -100,11 +96,8 @@ def standalone_cause_of(evidence: FailedRunEvidence, code: StandaloneUserCode) -
         is_outside = difference.table.startswith("call ") or (only_events and difference.table == PRODUCED)
         if is_outside and len(difference.surplus) > len(difference.missing):
             cause = of_outside(evidence, difference) or FindingCause.OTHER
-            return (
-                FindingCause.NEW_IDENTITY
-                if difference.table in repeatable and cause is not FindingCause.BEFORE_COMMIT
-                else cause
-            )
+            is_new = difference.table in repeatable and cause is not FindingCause.BEFORE_COMMIT
+            return FindingCause.NEW_IDENTITY if is_new else cause
     if only_files_are_doubled(verdict.differences):
         return FindingCause.FILE_TWICE
     if not _has_copies(evidence) and _is_redone_afterwards(evidence):
@@ -114,9 +107,7 @@ def standalone_cause_of(evidence: FailedRunEvidence, code: StandaloneUserCode) -
 
 def _has_copies(evidence: FailedRunEvidence) -> bool:
     counts = Counter(b.message for b in evidence.ending.recording.boundaries if b.kind in _GETS)
-    return max(counts.values(), default=0) > 1 or any(
-        occurrence.kind == "retries" for occurrence in evidence.ending.recording.occurrences
-    )
+    return max(counts.values(), default=0) > 1 or bool(evidence.ending.recording.noted("retries"))
 
 
 def _is_redone_afterwards(evidence: FailedRunEvidence) -> bool:
@@ -128,10 +119,9 @@ def _is_redone_afterwards(evidence: FailedRunEvidence) -> bool:
 def _of_loss(evidence: FailedRunEvidence, struck: FaultBoundary) -> FindingCause:
     recording = evidence.ending.recording
     stopped = any(occurrence.kind == "dies" and occurrence.after > struck.number for occurrence in recording.occurrences)
-    is_answered = any(
-        b.kind is FaultPointKind.ACK and b.message == struck.message for b in recording.boundaries[: struck.number]
-    )
-    if not stopped and not (is_answered and any(occurrence.kind == "raises" for occurrence in recording.occurrences)):
+    earlier = recording.boundaries[: struck.number]
+    is_answered = any(b.kind is FaultPointKind.ACK and b.message == struck.message for b in earlier)
+    if not stopped and not (is_answered and recording.noted("raises")):
         return FindingCause.SWALLOWED
     has_timer = any(b.kind is FaultPointKind.STORE for b in recording.boundaries)
     return FindingCause.TIMER if has_timer else FindingCause.ACKNOWLEDGED_FIRST

@@ -88,9 +88,8 @@ def story_of(
         if marked is not None and item is marked[0]:
             step_lines.append(FindingStoryLine(_actor(item), marked[1], item.where, "fault"))
         if step_lines and lines and step_lines[0].text == lines[-1].text == "writes the inbox row" and item.users:
-            step_lines = step_lines[
-                1:
-            ]  # a consumer's first ``inbox.add`` takes two attempts, which are one step for the reader
+            # A consumer's first ``inbox.add`` takes two attempts, which are one step for the reader.
+            step_lines = step_lines[1:]
         at = last[1] if last is not None and _begins_for(item, last[0]) and len(step_lines) == 1 else len(lines)
         last, lines[at:at] = (item, len(lines)), step_lines
     while lines and lines[-1].actor == _CLOCK:
@@ -108,11 +107,10 @@ def _without_equal_attempts(lines: list[FindingStoryLine]) -> list[FindingStoryL
     kept: list[FindingStoryLine] = []
     for attempt, equal in groupby(lines[start:end] for start, end in pairwise([0, *ends, len(lines)])):
         count = len(list(equal))
-        kept += (
-            attempt * count
-            if count < 3
-            else [*attempt, FindingStoryLine(attempt[-1].actor, f"... {count - 1} more attempts like this ...")]
-        )
+        if count < 3:
+            kept += attempt * count
+        else:
+            kept += [*attempt, FindingStoryLine(attempt[-1].actor, f"... {count - 1} more attempts like this ...")]
     return kept
 
 
@@ -145,14 +143,14 @@ def _relevant_messages(recording: FaultInjectingRunRecorder, plan: Plan) -> set[
     """Returns the (consumer, message) pairs that a run's timeline shows: those hit by a fault, the other message of a race, and
     those with more than one outcome."""
     about = {(b.consumer, message) for b in recording.applied if b.message for message in recording.members(b.message)}
-    about |= {(occurrence.consumer, occurrence.message) for occurrence in recording.occurrences if occurrence.kind == "raises"}
+    about |= {(occurrence.consumer, occurrence.message) for occurrence in recording.noted("raises")}
     about |= {(b.consumer, b.message) for b in recording.boundaries if b.beside}
     about |= {(b.consumer, b.message) for b in recording.boundaries if b.message == AFTERWARDS and recording.applied}
     if isinstance(plan, MessageRacePlan):
         about.add(plan.other)
     if recording.last_fault in (Fault.REORDER, Fault.OVERTAKEN, Fault.DELAYED_COPY, Fault.FIRES_FIRST):  # and the later ones
         about |= {(b.consumer, b.message) for b in recording.boundaries[recording.applied[-1].number :] if b.kind in _GETS}
-    if not about and not any(occurrence.kind == "outcome" for occurrence in recording.occurrences):
+    if not about and not recording.noted("outcome"):
         return {(b.consumer, b.message) for b in recording.boundaries if b.users}
     seen: set[tuple[str, str]] = set()
     for occurrence in recording.occurrences:
@@ -335,9 +333,8 @@ def folded_reads(boundaries: Sequence[FaultBoundary], plan: Plan) -> dict[int, s
     Folding long sequences of reads, such as those of a login or of an ORM's lazy loading, shortens the timeline.
     """
     visible = [b for b in boundaries if b.number in plan or not is_housekeeping(b.text)]
-    written = {
-        name for b in visible if b.users and b.kind is FaultPointKind.SQL and may_write(b.text) for name in tables_in(b.text)
-    }
+    statements = [b.text for b in visible if b.users and b.kind is FaultPointKind.SQL]
+    written = {name for text in statements if may_write(text) for name in tables_in(text)}
     folded: dict[int, str | None] = {}
     for (is_read, _), group in groupby(visible, lambda b: (_is_read(b) and b.number not in plan, b.beside)):
         reads = list(group) if is_read else []

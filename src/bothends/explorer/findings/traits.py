@@ -76,9 +76,7 @@ def traits_of_call(call: RecordedExternalCall | None) -> RemedySelectionCriteria
 
 
 def traits_of_threads(recording: FaultInjectingRunRecorder) -> RemedySelectionCriteria:
-    has_failed = any(
-        occurrence.kind == "tells" and occurrence.text.startswith(THREAD_ENDS) for occurrence in recording.occurrences
-    )
+    has_failed = any(occurrence.text.startswith(THREAD_ENDS) for occurrence in recording.noted("tells"))
     return RemedySelectionCriteria.THREAD if has_failed else RemedySelectionCriteria.ANY
 
 

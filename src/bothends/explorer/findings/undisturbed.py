@@ -82,19 +82,14 @@ def failures(undisturbed: SimulatedRunResult, own: StandaloneUserCode | None) ->
         return list(findings.values())
     if own is not None and (finding := without_faults(own, undisturbed)) is not None:
         return [_with_remedy_for_last_call(finding, own, recording)]
-    errors = [
-        occurrence.text for occurrence in recording.occurrences if occurrence.kind == "outcome" and ": " in occurrence.text
-    ][-1:]
+    errors = [occurrence.text for occurrence in recording.noted("outcome") if ": " in occurrence.text][-1:]
     if undisturbed.runaway is not None:
         advice = _END_THE_CHAIN if undisturbed.runaway == ENDLESS_DELAYS else ""
         return [Finding(FindingCause.NO_END, "", (), None, story, (undisturbed.runaway, *errors), advice=advice)]
     if (violation := undisturbed.violation) is not None:
-        return [
-            Finding(
-                FindingCause.INVARIANT, "", (), violation.where, story, (f"the invariant does not hold: {violation}", *errors)
-            )
-        ]
-    if own is None and not any(occurrence.kind == "ran" for occurrence in recording.occurrences) and not recording.given_up:
+        summary = f"the invariant does not hold: {violation}"
+        return [Finding(FindingCause.INVARIANT, "", (), violation.where, story, (summary, *errors))]
+    if own is None and not recording.noted("ran") and not recording.given_up:
         return [Finding(FindingCause.NOTHING_RAN, "", (), None, story, ("no message was handled",))]
     return []
 
@@ -104,10 +99,8 @@ def _with_remedy_for_last_call(
 ) -> Finding:
     """If the code fails or hangs right after an outside call, returns ``finding`` with a remedy for that call. The code has
     probably missed something in the stand-in's answer."""
-    last = next(
-        (b.call for b in reversed(recording.boundaries) if b.users and b.kind in (FaultPointKind.SQL, FaultPointKind.CALL)),
-        None,
-    )
+    steps = [b for b in recording.boundaries if b.users and b.kind in (FaultPointKind.SQL, FaultPointKind.CALL)]
+    last = steps[-1].call if steps else None
     if last is None or finding.cause not in (FindingCause.FAILS, FindingCause.NO_END):
         return finding
     return replace(finding, advice=remedy_for(finding.cause, user_code.name, user_code, {}, call=last))
@@ -123,9 +116,8 @@ def wrong_calls(recording: FaultInjectingRunRecorder, cleared: Set[str]) -> Iter
         yield finding, ObservedHarm((f"call {second.call.name}",), "", HarmKind.LOST, HarmTriggerKind.REUSED_KEY)
     for b in too_early(recording):
         if b.call is not None and b.call.role is not None and b.call.name not in cleared:
-            finding = _finding_for_call(
-                FindingCause.BEFORE_COMMIT, recording, b, "this takes effect now, before the commit", _EARLY[b.call.role]
-            )
+            remark = "this takes effect now, before the commit"
+            finding = _finding_for_call(FindingCause.BEFORE_COMMIT, recording, b, remark, _EARLY[b.call.role])
             yield finding, ObservedHarm((f"call {b.call.name}",), "", HarmKind.EARLY)
 
 

@@ -35,9 +35,8 @@ def caller_of(code: Any, calls: Sequence[object]) -> CheckerFunctionCaller:
     if isinstance(calls, str):
         raise ConfigError(f"the calls are a list; write [{calls!r}]")
     samples: list[object] = [sample_of(call) for call in calls or [()]]
-    if isinstance(code, partial) and all(
-        isinstance(sample, SampleCallArguments) for sample in samples
-    ):  # its arguments may be connections
+    # The arguments of a partial may be connections.
+    if isinstance(code, partial) and all(isinstance(sample, SampleCallArguments) for sample in samples):
         calls = [
             SampleCallArguments((*code.args, *sample.positional), {**code.keywords, **sample.named})
             for sample in cast("list[SampleCallArguments]", samples)

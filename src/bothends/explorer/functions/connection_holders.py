@@ -122,12 +122,10 @@ class UserDbRedirector:
             return None if name is None else partial(_like_sqlite, value, name, _has_foreign_keys(value))
         if has_class(value, "psycopg", "Connection"):
             url = self._sources.name_of(value)
-            return (
-                None
-                if url is None
-                else lambda: cls.connect(
-                    url, autocommit=value.autocommit, row_factory=value.row_factory, cursor_factory=value.cursor_factory
-                )
+            if url is None:
+                return None
+            return lambda: cls.connect(
+                url, autocommit=value.autocommit, row_factory=value.row_factory, cursor_factory=value.cursor_factory
             )
         if issubclass(cls, sqlite3.Cursor) or has_class(value, "psycopg", "Cursor"):
             return (lambda: self._twin_of(value.connection).cursor()) if self._maker(value.connection) else None
@@ -198,20 +196,13 @@ class UserDbRedirector:
             creator = partial(dialect.connect, name or f"bothends-memory-{id(engine)}")
         elif dialect.name not in ("sqlite", "postgresql"):
             creator = partial(self._refuse, dialect.driver)
-        put(
-            engine,
-            "pool",
-            NullPool(
-                (lambda: creator()) if isinstance(creator, partial) else creator, dialect=pool._dialect, _dispatch=pool.dispatch
-            ),
-        )
+        connect = (lambda: creator()) if isinstance(creator, partial) else creator
+        put(engine, "pool", NullPool(connect, dialect=pool._dialect, _dispatch=pool.dispatch))
 
     def _django(self, stack: ExitStack) -> None:
         from django.db import connections
 
-        self._clients = [
-            (instance, instance.cookies) for instance in gc.get_objects() if has_class(instance, "django.test", "Client")
-        ]
+        self._clients = [(client, client.cookies) for client in gc.get_objects() if has_class(client, "django.test", "Client")]
         for client, cookies in self._clients:
             stack.callback(setattr, client, "cookies", cookies)
         for alias in connections:

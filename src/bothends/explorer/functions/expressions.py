@@ -65,10 +65,8 @@ class CompiledCliCallArguments:
             return value
 
         names = {name: home[name] for name, home in self._homes.items()}
-        return eval(
-            self._code,
-            {**names, _KEEP: keep, _FOUND: _require_value, _ARGUMENTS: lambda *positional, **named: (positional, named)},
-        )
+        helpers = {_KEEP: keep, _FOUND: _require_value, _ARGUMENTS: lambda *positional, **named: (positional, named)}
+        return eval(self._code, {**names, **helpers})
 
     @contextmanager
     def reading(self) -> Iterator[None]:

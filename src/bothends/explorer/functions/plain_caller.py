@@ -211,11 +211,8 @@ def _transactions(sample: object, created: list[Any]) -> list[Any]:
     """Returns the connections and sessions that a real caller would commit or roll back after the call: those among its
     arguments, and those that an expression has opened or has read a row from."""
     arguments = [*sample.positional, *sample.named.values()] if isinstance(sample, SampleCallArguments) else []
-    owners = [
-        value
-        for value in arguments
-        if type(value) is ScratchConnectionProxy and hasattr(value, "rollback") and hasattr(value, "commit")
-    ]
+    proxies = (value for value in arguments if type(value) is ScratchConnectionProxy)
+    owners = [proxy for proxy in proxies if hasattr(proxy, "rollback") and hasattr(proxy, "commit")]
     for value in (*created, *arguments) if created else ():
         if hasattr(type(value), "_sa_class_manager"):
             value = value._sa_instance_state.async_session or value._sa_instance_state.session

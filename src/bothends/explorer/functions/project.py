@@ -157,9 +157,8 @@ class CheckerProjectAdapter:
             stack.enter_context(self.servers.with_every_field())
             stack.enter_context(self._holders.aside())
             if self._snapshot is None:
-                stack.enter_context(
-                    self._sources.watched(url.removeprefix("sqlite:///"), self.scene.guard.is_own_thread, self._stop)
-                )
+                path = url.removeprefix("sqlite:///")
+                stack.enter_context(self._sources.watched(path, self.scene.guard.is_own_thread, self._stop))
             stack.enter_context(self._sealed.refusing(self._refuse_preexisting_connection))
             stack.enter_context(mock.patch.dict(os.environ, self._snapshot.environment if self._snapshot else {}))
             stack.enter_context(warnings.catch_warnings())
@@ -181,9 +180,8 @@ class CheckerProjectAdapter:
         if "was never awaited" not in str(message):
             show(message, kind, file, line, *more)
         elif recording.running and not (recording.plan or recording.is_moot) and is_user_file(file):
-            self.scene.guard.note(
-                SideEffectKind.LEFT, str(message), "put `await` before it", SourceLocation(file, line, self._caller.name)
-            )
+            where = SourceLocation(file, line, self._caller.name)
+            self.scene.guard.note(SideEffectKind.LEFT, str(message), "put `await` before it", where)
 
     def _refuse_preexisting_connection(self) -> NoReturn:
         self.scene.guard.refuse(
@@ -270,21 +268,11 @@ class PriorConnectionBlocker:
 
     def __init__(self) -> None:
         objects = gc.get_objects()
-        self._sqlite = [
-            instance
-            for instance in objects
-            if issubclass(type(instance), sqlite3.Connection) and not isinstance(instance, Guard)
-        ]
-        self._others = {
-            id(instance): instance
-            for instance in objects
-            if type(instance).__name__.endswith(("Connection", "ConnectionFairy"))
-        }
+        self._sqlite = [item for item in objects if issubclass(type(item), sqlite3.Connection) and not isinstance(item, Guard)]
+        self._others = {id(item): item for item in objects if type(item).__name__.endswith(("Connection", "ConnectionFairy"))}
         pooled = {id(record.dbapi_connection) for record in objects if type(record).__name__ == "_ConnectionRecord"}
         unwatched = (
-            instance
-            for instance in objects
-            if has_class(instance, "psycopg2.extensions", "connection") and id(instance) not in pooled
+            item for item in objects if has_class(item, "psycopg2.extensions", "connection") and id(item) not in pooled
         )
         if any(not connection.closed for connection in unwatched):
             raise ConfigError(
@@ -292,9 +280,8 @@ class PriorConnectionBlocker:
                 "psycopg 3 or through SQLAlchemy"
             )
         wrapped = {id(instance._connection) for instance in objects if has_class(instance, "aiosqlite", "Connection")}
-        if thread := next(
-            (name for connection in self._sqlite if id(connection) not in wrapped and (name := _other_thread(connection))), None
-        ):
+        threads = (_other_thread(connection) for connection in self._sqlite if id(connection) not in wrapped)
+        if thread := next(filter(None, threads), None):
             raise ConfigError(
                 f"the thread {thread} has an SQLite connection open, and the check could not keep it from changing your "
                 f"database; close it first, or open it with check_same_thread=False"
@@ -339,9 +326,8 @@ def _other_thread(connection: sqlite3.Connection) -> str | None:
         connection.total_changes  # noqa: B018  (raises if it is closed)
         connection.getlimit(sqlite3.SQLITE_LIMIT_LENGTH)
     except sqlite3.ProgrammingError as error:
-        return next(
-            (thread.name for thread in threading.enumerate() if f"created in thread id {thread.ident} " in str(error)), None
-        )
+        creators = (thread.name for thread in threading.enumerate() if f"created in thread id {thread.ident} " in str(error))
+        return next(creators, None)
     return None
 
 

@@ -58,9 +58,8 @@ def sample_of(given: object) -> SampleCallArguments | CompiledCliCallArguments |
         content_type = "application/json" if body.startswith(("{", "[")) else "application/x-www-form-urlencoded"
         named = {name.lower(): value for name, value in _HEADER.findall(headers)}
         if named.get("content-type") == _MULTIPART:
-            return SampleHttpRequest(
-                verb, path, {**named, "content-type": f"{_MULTIPART}; boundary={_BOUNDARY}"}, _multipart(body)
-            )
+            content_type = f"{_MULTIPART}; boundary={_BOUNDARY}"
+            return SampleHttpRequest(verb, path, {**named, "content-type": content_type}, _multipart(body))
         return SampleHttpRequest(verb, path, {"content-type": content_type, **named}, body.strip().encode())
     return SampleCallArguments(given if type(given) is tuple else (given,))
 

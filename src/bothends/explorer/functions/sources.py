@@ -45,11 +45,9 @@ class UserDatabaseFinder:
     def name_of(self, connection: Any) -> str | None:
         """Returns the database of a driver's connection, or None if this thread cannot use that connection."""
         if not isinstance(connection, sqlite3.Connection):
-            return (
-                None
-                if connection is None or connection.closed
-                else _url(connection.info.dsn, password=connection.info.password)
-            )
+            if connection is None or connection.closed:
+                return None
+            return _url(connection.info.dsn, password=connection.info.password)
         try:
             cursor = sqlite3.Cursor(connection)
             cursor.row_factory = None
@@ -100,11 +98,8 @@ class UserDatabaseFinder:
     def _connections(self) -> list[Any]:
         """Returns the open connections to the database that is used."""
         driver = "psycopg" if self.is_postgresql else "sqlite3"
-        return [
-            instance
-            for instance in gc.get_objects()
-            if has_class(instance, driver, "Connection") and _is_same(self.name_of(instance), self.used)
-        ]
+        connections = (instance for instance in gc.get_objects() if has_class(instance, driver, "Connection"))
+        return [connection for connection in connections if _is_same(self.name_of(connection), self.used)]
 
     def read(self, schemas: frozenset[str]) -> UserDbCloneScript:
         """Reads the database, with the rows that an open transaction has written, as a test's fixture does. The tables of
@@ -119,9 +114,8 @@ class UserDatabaseFinder:
         else:
             # SQLite has one writer at most, but Python cannot ask which. It is one of those that have ever changed a row.
             active = [connection for connection in self._connections() if connection.in_transaction or name in self.open]
-            writers = [connection for connection in active if connection.in_transaction and connection.total_changes] or active[
-                :1
-            ]
+            changing = [connection for connection in active if connection.in_transaction and connection.total_changes]
+            writers = changing or active[:1]
             snapshot = read_sqlite(writers[0]) if writers else _read_file(name)
         if len(writers) > 1:
             snapshot.left_out.append(f"the changes of all but one of {len(writers)} open transactions (commit them first)")

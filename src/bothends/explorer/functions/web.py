@@ -110,14 +110,12 @@ class WebAppCaller(CheckerFunctionCaller):
             return self._never_reach("a view") if is_turned_away else None
         views = [*map(_written_view, self.reached)]
         names = [getattr(view, "__qualname__", "<") for view in views]
-        is_other = not any(
-            target in (*views, *self.reached) for target in (self.written, self.function, class_of(self.function))
-        )
+        targets = (self.written, self.function, class_of(self.function))
+        is_other = not any(target in (*views, *self.reached) for target in targets)
         if views and is_other and not any("<" in name or name == self.name for name in names):
             if self.entry.is_awaited or inspect.isclass(self.written):
-                return UnreachedCodeReason(
-                    f"the requests lead to {', '.join(names)}, not to {self.name}", "correct the name or the path"
-                )
+                reason = f"the requests lead to {', '.join(names)}, not to {self.name}"
+                return UnreachedCodeReason(reason, "correct the name or the path")
         elif self.entry.is_awaited and not (views and inspect.isclass(self.written)):
             return self._never_reach(self.name)
         return None
@@ -293,21 +291,16 @@ def application_of(views: Sequence[object]) -> Any:
     starlette = getattr(sys.modules.get("starlette.applications"), "Starlette", None)
     if starlette is not None:  # a mounted application takes paths without its prefix
         applications = (instance for instance in gc.get_objects() if issubclass(type(instance), starlette))
-        if (
-            application := next(
-                (candidate for candidate in applications if any(_has_route(candidate, view) for view in views)), None
-            )
-        ) is not None:
-            return application
+        for candidate in applications:
+            if any(_has_route(candidate, view) for view in views):
+                return candidate
     modules = [vars(module) for module in list(sys.modules.values()) if type(module) is ModuleType]
     variables = [value for names in modules if is_user_file(names.get("__file__") or "<") for value in names.values()]
     if (application := _outermost(filter(protocol_of, variables), views)) is not None:
         return application
     if has_django():
         return django_application
-    objects = [
-        instance for instance in gc.get_objects() if callable(instance) and type(instance) not in (FunctionType, MethodType)
-    ]
+    objects = [item for item in gc.get_objects() if callable(item) and type(item) not in (FunctionType, MethodType)]
     classes = {cls for cls, instance in {type(instance): instance for instance in objects}.items() if protocol_of(instance)}
     return _outermost((instance for instance in reversed(objects) if type(instance) in classes), views)
 

@@ -272,9 +272,8 @@ class TaskDeliverySimulator(UserConsumerRunner):
             self._waiting.rotate(-1)
             return
         if fault is not None:
-            self._waiting.insert(
-                1 if fault is Fault.DUPLICATE else len(self._waiting), _SimulatedDelivery(pending.name, pending.message)
-            )
+            place = 1 if fault is Fault.DUPLICATE else len(self._waiting)
+            self._waiting.insert(place, _SimulatedDelivery(pending.name, pending.message))
         is_answered = False
 
         def acknowledge() -> None:

@@ -168,11 +168,9 @@ class _FakeKafkaConsumer(_FakeKafkaClient):
 
 
 def _offsets(message: Any, offsets: Sequence[Any]) -> dict[str, int]:
-    return (
-        {partition.topic: partition.offset for partition in offsets}
-        if message is None
-        else {message.topic(): message.offset() + 1}
-    )
+    if message is None:
+        return {partition.topic: partition.offset for partition in offsets}
+    return {message.topic(): message.offset() + 1}
 
 
 class _FakeKafkaProducer(_FakeKafkaClient):

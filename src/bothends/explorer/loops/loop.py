@@ -156,9 +156,8 @@ class UserKafkaLoopRunner(UserConsumerRunner):
     def commit(self, offsets: Mapping[str, int], how: str = "") -> None:
         """Commits offsets. If the commit is lost, the group rebalances, and the loop reads from the old offset."""
         for topic, offset in offsets.items():
-            fault = self.recording.arrive(
-                FaultPointKind.ACK, self.name_before(topic, offset) + how, users=not how, durable=True
-            )
+            text = self.name_before(topic, offset) + how
+            fault = self.recording.arrive(FaultPointKind.ACK, text, users=not how, durable=True)
             if fault is Fault.LOST_ACK:
                 self.positions[topic] = self.committed.get(topic, 0)
             else:

@@ -38,9 +38,8 @@ class FaultyBrokerLog(MemoryLog):
         return log
 
     def append(self, records: Sequence[Outgoing], timeout_s: float) -> dict[int, PublishError]:
-        names = ", ".join(
-            name_of(self.recording, Record(RecordPosition(r.topic, 0, 0), r.key, r.value, tuple(r.headers), 0)) for r in records
-        )
+        unplaced = (Record(RecordPosition(r.topic, 0, 0), r.key, r.value, tuple(r.headers), 0) for r in records)
+        names = ", ".join(name_of(self.recording, record) for record in unplaced)
         fault = self.recording.arrive(FaultPointKind.PUBLISH, names, durable=True)
         if fault is Fault.FAILS:  # the client gives up and reports it
             return dict.fromkeys(range(len(records)), _unreachable())

@@ -243,9 +243,8 @@ def _install_sleep(
 
     async def sleep(delay: float, result: Any = None) -> Any:
         if not takes_part():
-            return await (original_sleep if asyncio.sleep is sleep else asyncio.sleep)(
-                delay, result
-            )  # that of a later exploration
+            other_sleep = original_sleep if asyncio.sleep is sleep else asyncio.sleep  # that of a later exploration
+            return await other_sleep(delay, result)
         if is_user_file(sys._getframe(1).f_code.co_filename):
             pause()
         await sleeps.sleep(delay)

@@ -52,9 +52,8 @@ def violation_of(invariant: Callable[..., object], ask: Callable[[], object]) ->
     frame, line = left[0]
     where = SourceLocation(frame.f_code.co_filename, line, frame.f_code.co_name)
     values = ", ".join(list(dict.fromkeys(_values(frame, line)))[:_VALUES_MAX])
-    return InvariantViolation(
-        f"{problem} ({where.function}, {Path(where.file).name}:{line}{': ' if values else ''}{values})", where
-    )
+    place = f"{where.function}, {Path(where.file).name}:{line}"
+    return InvariantViolation(f"{problem} ({place}{': ' if values else ''}{values})", where)
 
 
 def _values(frame: FrameType, line: int) -> Iterator[str]:

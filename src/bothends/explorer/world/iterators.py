@@ -108,9 +108,8 @@ class IteratorRestorer:
         impossible. It also works if a first ``next`` has started the generator."""
         code = value.gi_code
         frame = value.gi_frame
-        function = next(
-            (part for part in gc.get_referents(value) if isinstance(part, FunctionType) and part.__code__ is code), None
-        )
+        functions = (part for part in gc.get_referents(value) if isinstance(part, FunctionType) and part.__code__ is code)
+        function = next(functions, None)
         if frame is None or function is None:  # the generator has already ended
             return None
         begun = inspect.getgeneratorstate(value) != inspect.GEN_CREATED

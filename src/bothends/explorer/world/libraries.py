@@ -79,11 +79,8 @@ def _faststream(put: Put) -> None:
         for body in command.batch_bodies:
             fields = body.model_dump() if hasattr(body, "model_dump") else body
             shown = as_arguments(fields if isinstance(fields, Mapping) else {"body": fields})
-            make_call(
-                RecordedExternalCall(
-                    f"publish to {command.destination}", None, shown, False, effect=DuplicateCallCountMode.ONCE
-                )
-            )
+            name = f"publish to {command.destination}"
+            make_call(RecordedExternalCall(name, None, shown, False, effect=DuplicateCallCountMode.ONCE))
 
     for module, name in (("broker.pub_base", "BrokerPublishMixin"), ("endpoint.publisher.usecase", "PublisherUsecase")):
         if owner := getattr(sys.modules.get(f"faststream._internal.{module}"), name, None):  # else the guard refuses it

@@ -155,10 +155,8 @@ def _is_race_point(boundary: FaultBoundary) -> bool:
 def _may_meet(recording: FaultInjectingRunRecorder, boundary: FaultBoundary, other: ConsumerMessagePair) -> bool:
     """Returns whether the message ``other`` is already published at ``boundary``, and can run concurrently with the message
     there. Messages with the same key and consumer cannot."""
-    if not any(
-        b.kind is FaultPointKind.PUBLISH and other.message in b.text.split(", ")
-        for b in recording.boundaries[: boundary.number]
-    ):
+    earlier = recording.boundaries[: boundary.number]
+    if not any(b.kind is FaultPointKind.PUBLISH and other.message in b.text.split(", ") for b in earlier):
         return False
     if boundary.consumer != other.consumer:
         return True

@@ -68,9 +68,8 @@ class OutsideCallRecorder:
 
     def _arrive(self, call: RecordedExternalCall) -> Fault | None:
         description = ", ".join(f"{name}={shown(name, value)}" for name, value in call.arguments)
-        fault = self.recording.arrive(
-            FaultPointKind.CALL, f"{call.name}({description})", users=True, durable=not call.reads, call=call
-        )
+        text = f"{call.name}({description})"
+        fault = self.recording.arrive(FaultPointKind.CALL, text, users=True, durable=not call.reads, call=call)
         if fault is Fault.FAILS:
             raise CallFailed("the connection was reset (made by the crash explorer)")
         if fault is Fault.TIMES_OUT:

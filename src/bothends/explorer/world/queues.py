@@ -179,9 +179,8 @@ def _celery(put: Put, recording: Callable[[], FaultInjectingRunRecorder]) -> Non
             delay_s = _delay_until(_celery_time(options["eta"])) if options.get("eta") else options.get("countdown") or 0
             obstacle = unsent or _obstacle(delay_s, expires=_celery_time(options.get("expires") or task.expires), chain=chain)
             _queue(name, shown, lambda: run(sent), delay_s, obstacle)
-        return EagerResult(
-            options.get("task_id") or hashlib.sha256(repr((name, shown)).encode()).hexdigest()[:32], None, "PENDING"
-        )
+        task_id = options.get("task_id") or hashlib.sha256(repr((name, shown)).encode()).hexdigest()[:32]
+        return EagerResult(task_id, None, "PENDING")
 
     def applying(task: Any, *arguments: Any, **options: Any) -> Any:
         if options.get("retries", 0) > _RETRIES_MAX:

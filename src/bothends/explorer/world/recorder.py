@@ -304,6 +304,10 @@ class FaultInjectingRunRecorder:
             RunTimelineEvent(len(self.boundaries), self.process, kind, text, self.consumer, self.message, self.is_beside)
         )
 
+    def noted(self, kind: str) -> list[RunTimelineEvent]:
+        """Returns the occurrences of one kind, in their order."""
+        return [occurrence for occurrence in self.occurrences if occurrence.kind == kind]
+
     def note_error(self, error: BaseException) -> None:
         """Records an error that a function of the user's has raised, with its source line."""
         self.raised_at = self.line_of(error)

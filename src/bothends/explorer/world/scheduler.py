@@ -132,11 +132,8 @@ class DeterministicScheduler:
         """Gives up the thread's turn until ``is_met()`` or the timeout, and returns whether the condition is met. Raises Crash
         and EndlessRun."""
         timeout_s = math.inf if timeout_s is None else max(0.0, timeout_s)
-        due_s = (
-            self._clock.passed_s + timeout_s
-            if until in (ThreadWaitTimeoutKind.SLEPT, ThreadWaitTimeoutKind.TIMEOUT)
-            else math.inf
-        )
+        is_simulated = until in (ThreadWaitTimeoutKind.SLEPT, ThreadWaitTimeoutKind.TIMEOUT)
+        due_s = self._clock.passed_s + timeout_s if is_simulated else math.inf
         with self._lock:
             if actor is self.first:
                 if until is ThreadWaitTimeoutKind.SLEPT:
@@ -194,9 +191,8 @@ class DeterministicScheduler:
                 self.polls += 1
         chosen = next(filter(self._is_ready, self._queue), None) or self._pass_time()
         if chosen is not None:
-            chosen.may_sleep &= not (
-                self._is_ending and chosen.wait is not None and chosen.wait.until is ThreadWaitTimeoutKind.SLEPT
-            )
+            if self._is_ending and chosen.wait is not None and chosen.wait.until is ThreadWaitTimeoutKind.SLEPT:
+                chosen.may_sleep = False
             chosen.wait = None
             self._holder = chosen
             self._since_s = perf_counter()

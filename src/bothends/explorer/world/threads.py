@@ -156,9 +156,8 @@ class _ThreadingInterceptor:
         if not is_user_file(caller.f_code.co_filename) or (team is None and recording.is_beside in self._teams):
             return None
         if team is None:
-            team = self._own.team = self._teams[recording.is_beside] = _HandlerSpawnedThreads(
-                DeterministicScheduler(self._scene.clock, recording)
-            )
+            scheduler = DeterministicScheduler(self._scene.clock, recording)
+            team = self._own.team = self._teams[recording.is_beside] = _HandlerSpawnedThreads(scheduler)
         where = SourceLocation(caller.f_code.co_filename, caller.f_lineno, caller.f_code.co_name)
         started = _StartedUserThread(work, team.scheduler.add(may_begin), where, team.scheduler.polls)
         started.ended.acquire()
@@ -186,9 +185,8 @@ class _ThreadingInterceptor:
 
     def submit(self, plain: Callable[..., Future[Any]], pool: ThreadPoolExecutor, job: Any, /, *more: Any, **named: Any) -> Any:
         team = self._find_team()
-        ahead = (
-            [started.actor for started in team.started if started.pool is pool and not started.actor.is_done] if team else []
-        )
+        threads = team.started if team else []
+        ahead = [started.actor for started in threads if started.pool is pool and not started.actor.is_done]
         added = self._add(job, lambda: _is_free(pool, ahead)) if isinstance(job, AbortableThreadJob) else None
         if added is None:
             return plain(pool, job, *more, **named)

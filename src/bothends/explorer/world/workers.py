@@ -366,9 +366,8 @@ class SimulatedConsumer:
         """Retries each key that is due. Returns whether there was any. Raises Crash."""
         self._recording.consumer = self.consumer.name
         self._recording.message = ""
-        leases = self.ask(
-            self.store.inbox.lease_due(self.plan.number, self.plan.worker, lease_s=self.plan.lease_s, most=LEASES_MAX)
-        )
+        plan = self.plan
+        leases = self.ask(self.store.inbox.lease_due(plan.number, plan.worker, lease_s=plan.lease_s, most=LEASES_MAX))
         for lease in leases:
             retry = ParkedKeyRetrier(self.plan, lease)
             self._drive(retry)
@@ -388,15 +387,12 @@ class SimulatedConsumer:
         self._recording.note("outcome", outcome if failure is None else f"{outcome}: {failure.error}")
         if delivery.outcome is DeliveryOutcome.DEAD and failure is not None:
             where, refused = self._raised.get(label, (None, False))
-            self._recording.given_up[self.consumer.name, label] = CheckerDeadLetterCause(
-                failure.reason, failure.error, where, refused
-            )
+            given_up = self._recording.given_up
+            given_up[self.consumer.name, label] = CheckerDeadLetterCause(failure.reason, failure.error, where, refused)
             report = None if delivery.on_dead is None else delivery.on_dead.report
             if report is not None and report["state"] == "failed":
                 error_text = f"its on_dead function fails: {report['error']}"
-                self._recording.given_up[self.consumer.name, label] = CheckerDeadLetterCause(
-                    failure.reason, error_text, where, False
-                )
+                given_up[self.consumer.name, label] = CheckerDeadLetterCause(failure.reason, error_text, where, False)
 
     def _drive(self, work: FetchedBatchProcessor | ParkedKeyRetrier) -> None:
         """Runs a batch or a key's retry to its end, again on a new connection if the database was unavailable."""

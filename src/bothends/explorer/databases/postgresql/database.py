@@ -27,16 +27,7 @@ from bothends.explorer.databases.connections import (
 from bothends.explorer.databases.postgresql import kept, server_clock
 from bothends.explorer.databases.postgresql.psycopg_interceptor import PsycopgInterceptor, connection_state_of, lost
 from bothends.explorer.databases.postgresql.scratch import ScratchDbManager
-from bothends.explorer.databases.saved_states import (
-    ROWS_MAX,
-    CheckerStateSnapshot,
-    add_published_events,
-    keys_of_once,
-    letters,
-    outside_calls,
-    quoted,
-    texts,
-)
+from bothends.explorer.databases.saved_states import ROWS_MAX, CheckerStateSnapshot, quoted, texts
 from bothends.explorer.databases.snapshots import check_size
 from bothends.explorer.world.brokers import FaultyBroker
 from bothends.service import Consumer, Service
@@ -84,14 +75,8 @@ class PgScratchDatabase(BaseScratchDatabase):
         self._services = services
         self._with_sessions = any(service.session_factory is not None for service in services)
         self._scratch = ScratchDbManager(url, token)
-        urls = {
-            dsn(url),
-            *(
-                dsn(configured)
-                for s in services
-                if (configured := resolve(s).database_url) and configured.startswith("postgresql")
-            ),
-        }
+        configured = (resolve(service).database_url for service in services)
+        urls = {dsn(url), *(dsn(other) for other in configured if other and other.startswith("postgresql"))}
         self._seam = PsycopgInterceptor(scene, self._scratch.name, sorted(urls))
         self._raw = {s.schema: open_store(self._scratch.url, s.schema) for s in services}
         self._explored = {schema: FaultyPgStore(store, scene, self._seam) for schema, store in self._raw.items()}
@@ -214,14 +199,12 @@ class PgScratchDatabase(BaseScratchDatabase):
         return cast(Store, self._explored[service.schema])
 
     def due(self, store: Store) -> int:
-        return int(
-            self._value(
-                store,
-                _WAITING + "select (select count(*) from waiting where deliver_at is null or deliver_at <= "
-                "clock_timestamp()) + (select count(*) from {s}.delayed where deliver_at <= clock_timestamp()) + "
-                "(select count(*) from {s}.held where next_at <= clock_timestamp())",
-            )
+        query = (
+            "select (select count(*) from waiting where deliver_at is null or deliver_at <= "
+            "clock_timestamp()) + (select count(*) from {s}.delayed where deliver_at <= clock_timestamp()) + "
+            "(select count(*) from {s}.held where next_at <= clock_timestamp())"
         )
+        return int(self._value(store, _WAITING + query))
 
     def next_delayed_s(self, store: Store) -> float | None:
         seconds = self._value(
@@ -232,10 +215,8 @@ class PgScratchDatabase(BaseScratchDatabase):
         return None if seconds is None else max(0.0, float(seconds))
 
     def topics(self, store: Store) -> list[str]:
-        rows = self.ask(
-            _rows(f"select topic from {table(store, 'outbox')} group by topic order by min(seq) limit {TOPICS_MAX}")
-        )
-        return [str(row[0]) for row in rows]
+        query = f"select topic from {table(store, 'outbox')} group by topic order by min(seq) limit {TOPICS_MAX}"
+        return [str(row[0]) for row in self.ask(_rows(query))]
 
     def _value(self, store: Store, text: str) -> Any:
         return self.ask(_rows(text.replace("{s}", f'"{store.schema}"')))[0][0]
@@ -254,9 +235,7 @@ class PgScratchDatabase(BaseScratchDatabase):
     ) -> CheckerStateSnapshot:
         saved_state = CheckerStateSnapshot()
         self.ask(tables(saved_state, self._ours))
-        self.ask(letters(saved_state, self.stores))
-        add_published_events(saved_state, broker, list(broker.log.topics()))
-        outside_calls(saved_state, calls, self.ask(keys_of_once(self.stores)))
+        self._add_messages_and_calls(saved_state, self.stores, broker, calls)
         return saved_state
 
 
@@ -422,9 +401,8 @@ class FaultyPgStore:
         return connection
 
     async def connect_async(self, *, name: str = "bothends", factory: type[Any] | None = None) -> AsyncConnection:
-        connection = _AsyncFaultyPgConnection(
-            await self._inner.connect_async(name=name, factory=factory), self._scene, self._seam
-        )
+        inner = await self._inner.connect_async(name=name, factory=factory)
+        connection = _AsyncFaultyPgConnection(inner, self._scene, self._seam)
         self._open.append((self._scene.recording.process, connection))
         return connection
 

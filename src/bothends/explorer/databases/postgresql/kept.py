@@ -130,7 +130,6 @@ def restoring(number: int, *, noise: bool, afresh: bool) -> Steps[bool]:
 
     Returns False if tables were created or altered since, which restoring rows cannot undo.
     """
-    result = yield Sql(
-        f"select {SCHEMA}.restore_{number}(:noise::boolean, :afresh::boolean)", {"noise": noise, "afresh": afresh}
-    )
+    query = f"select {SCHEMA}.restore_{number}(:noise::boolean, :afresh::boolean)"
+    result = yield Sql(query, {"noise": noise, "afresh": afresh})
     return bool(result.rows[0][0])

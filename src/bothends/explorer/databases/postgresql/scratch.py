@@ -189,9 +189,8 @@ class ScratchDbManager:
     def _left(self) -> Iterator[str]:
         # List the databases first and the sessions second. An exploration connects before it creates its databases, so the
         # owner of a listed database is among the sessions if it is still alive.
-        names = self._order(
-            f"select datname from pg_database where starts_with(datname, '{PREFIX}') order by 1 limit {_LEFT_MAX}"
-        )
+        query = f"select datname from pg_database where starts_with(datname, '{PREFIX}') order by 1 limit {_LEFT_MAX}"
+        names = self._order(query)
         alive = set(self._order("select application_name from pg_stat_activity"))
         for name in names:
             match = _OURS.fullmatch(name)

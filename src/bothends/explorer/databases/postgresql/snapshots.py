@@ -168,9 +168,8 @@ def _define(snapshot: UserDbCloneScript, statements: list[str], connection: psyc
                     raise
                 failed[text] = error
         if len(failed) == len(statements):
-            snapshot.left_out += (
-                f"{' '.join(text.split())[:_SHOWN_MAX]} ({error.diag.message_primary})" for text, error in failed.items()
-            )
+            for text, refusal in failed.items():
+                snapshot.left_out.append(f"{' '.join(text.split())[:_SHOWN_MAX]} ({refusal.diag.message_primary})")
             return
         statements = list(failed)
 

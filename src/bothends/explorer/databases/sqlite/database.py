@@ -17,16 +17,7 @@ from typing import Any, TypeVar, cast
 from bothends.errors import ConfigError
 from bothends.explorer.databases.base import BaseScratchDatabase
 from bothends.explorer.databases.connections import DbSimulationStateProtocol
-from bothends.explorer.databases.saved_states import (
-    ROWS_MAX,
-    CheckerStateSnapshot,
-    add_published_events,
-    keys_of_once,
-    letters,
-    outside_calls,
-    quoted,
-    texts,
-)
+from bothends.explorer.databases.saved_states import ROWS_MAX, CheckerStateSnapshot, quoted, texts
 from bothends.explorer.databases.snapshots import UserDbCloneScript, check_size
 from bothends.explorer.databases.sqlite.drivers import (
     FaultySqliteStore,
@@ -157,12 +148,8 @@ class SqliteScratchDatabase(BaseScratchDatabase):
         return None if at_s is None else max(0.0, float(at_s) - self._scene.clock.now_s())
 
     def topics(self, store: Store) -> list[str]:
-        return [
-            row[0]
-            for row in self._driver.execute(
-                f"select topic from bothends_outbox group by topic order by min(seq) limit {TOPICS_MAX}"
-            )
-        ]
+        query = f"select topic from bothends_outbox group by topic order by min(seq) limit {TOPICS_MAX}"
+        return [row[0] for row in self._driver.execute(query)]
 
     @contextmanager
     def _users_connections(self) -> Iterator[None]:
@@ -199,12 +186,9 @@ class SqliteScratchDatabase(BaseScratchDatabase):
     def saved_state(
         self, consumers: Sequence[Consumer], broker: FaultyBroker, calls: Iterable[RecordedExternalCall]
     ) -> CheckerStateSnapshot:
-        store = self._store
         saved_state = CheckerStateSnapshot()
         self.ask(tables(saved_state))
-        self.ask(letters(saved_state, [store]))
-        add_published_events(saved_state, broker, list(broker.log.topics()))
-        outside_calls(saved_state, calls, self.ask(keys_of_once([store])))
+        self._add_messages_and_calls(saved_state, [self._store], broker, calls)
         return saved_state
 
 
@@ -292,7 +276,6 @@ def _table(name: str, sql: str, columns: list[str], rows: list[Any], connection:
         connection.execute(f"delete from {quoted(name)}")
     if rows:
         connection.execute("begin")
-        connection.executemany(
-            f"insert into {quoted(name)} ({', '.join(columns)}) values ({', '.join('?' * len(columns))})", rows
-        )
+        placeholders = ", ".join("?" * len(columns))
+        connection.executemany(f"insert into {quoted(name)} ({', '.join(columns)}) values ({placeholders})", rows)
         connection.execute("commit")

@@ -116,9 +116,8 @@ def _run_user_statement(
 
     began_s = scene.clock.passed_s
     try:
-        return scene.recording.through(
-            kind, text, partial(_wait_for_lock, scene, do) if is_single else do, fail, users=True, durable=durable
-        )
+        attempt = partial(_wait_for_lock, scene, do) if is_single else do
+        return scene.recording.through(kind, text, attempt, fail, users=True, durable=durable)
     except sqlite3.OperationalError as error:
         if _locked(error) and scene.recording.is_beside:
             # The second message would wait for the first one's commit, so the two cannot run concurrently.
@@ -130,21 +129,18 @@ def _run_user_statement(
 
 class _RecordingSqliteCursor(sqlite3.Cursor):
     def execute(self, sql: str, *parameters: Any) -> Any:
-        return _run_user_statement(
-            self.connection, sql, lambda: super(_RecordingSqliteCursor, self).execute(sql, *parameters), is_single=True
-        )
+        execute = super().execute
+        return _run_user_statement(self.connection, sql, lambda: execute(sql, *parameters), is_single=True)
 
     def executemany(self, sql: str, *parameters: Any) -> Any:
-        return _run_user_statement(
-            self.connection, sql, lambda: super(_RecordingSqliteCursor, self).executemany(sql, *parameters)
-        )
+        executemany = super().executemany
+        return _run_user_statement(self.connection, sql, lambda: executemany(sql, *parameters))
 
     def executescript(self, sql: str) -> Any:
         if not isinstance(self.connection, Guard):
             self.connection.commit()  # The driver would commit here too, but without being recorded.
-        return _run_user_statement(
-            self.connection, sql, lambda: super(_RecordingSqliteCursor, self).executescript(sql), commits=True
-        )
+        executescript = super().executescript
+        return _run_user_statement(self.connection, sql, lambda: executescript(sql), commits=True)
 
 
 @cache
