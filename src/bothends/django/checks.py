@@ -59,10 +59,8 @@ def _faults(level: int) -> Iterator[checks.CheckMessage]:
 
 def _risky_settings() -> Iterator[checks.CheckMessage]:
     alias = configured().alias
-    if (
-        getattr(connections[alias].settings_dict["OPTIONS"].get("isolation_level"), "name", "READ_COMMITTED")
-        != "READ_COMMITTED"
-    ):
+    isolation_level = connections[alias].settings_dict["OPTIONS"].get("isolation_level")
+    if getattr(isolation_level, "name", "READ_COMMITTED") != "READ_COMMITTED":
         yield checks.Warning(
             f"Handlers run in READ COMMITTED, not in the isolation_level of {alias!r}.",
             hint="Lock the rows that a handler reads and then changes, with select_for_update().",

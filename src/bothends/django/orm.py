@@ -139,11 +139,8 @@ def _call(consumer: str, callback: Callable[[], object], pooled: str | None = No
     try:
         callback()
         for wrapper in connections.all(initialized_only=True):
-            if (
-                wrapper.connection is not None
-                and wrapper.settings_dict["AUTOCOMMIT"]
-                and not (wrapper.autocommit or wrapper.in_atomic_block)
-            ):
+            expects_autocommit = wrapper.connection is not None and wrapper.settings_dict["AUTOCOMMIT"]
+            if expects_autocommit and not (wrapper.autocommit or wrapper.in_atomic_block):
                 raise transaction.TransactionManagementError(
                     f"the callback has left autocommit off for {wrapper.alias!r}; its uncommitted writes are lost: use atomic()"
                 )

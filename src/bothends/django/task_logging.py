@@ -165,9 +165,8 @@ def _report(death: _DeadLetteredTask) -> None:
     the traceback goes into its body."""
     failure = death.failure
     logger = signals.logger
-    trace = next(
-        (failed_run["traceback"] for failed_run in json.loads(failure.history)[-1:] if "traceback" in failed_run), failure.error
-    )
+    last_runs = json.loads(failure.history)[-1:]
+    trace = next((failed_run["traceback"] for failed_run in last_runs if "traceback" in failed_run), failure.error)
     record = logger.makeRecord(
         logger.name,
         logging.ERROR,

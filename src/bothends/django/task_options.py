@@ -107,9 +107,8 @@ class TaskBackendOptions:
 
     def _matching(self, name: str) -> list[str]:
         """Returns the entries of ``tasks`` that apply to a task or a pattern, the most general first."""
-        patterns = sorted(
-            (pattern for pattern in self._named if pattern.endswith(".*") and name.startswith(pattern[:-1])), key=len
-        )
+        patterns = [pattern for pattern in self._named if pattern.endswith(".*") and name.startswith(pattern[:-1])]
+        patterns.sort(key=len)
         return [*patterns, name] if name in self._named and name not in patterns else patterns
 
     def mistakes(self) -> Iterator[str]:

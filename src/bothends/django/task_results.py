@@ -146,9 +146,8 @@ def _result(task: Task[..., Any], row: tasks.TaskCallRow, progress: tasks.Django
     if progress.run is not None or progress.status == "succeeded":
         runs.append(progress.run or {"began": progress.finished_at})
     began = [run.get("began") or run.get("at") for run in runs] or [None]
-    enqueued_at, started_at, attempted_at, finished_at = in_order(
-        call["enqueued_at"], began[0], began[-1], progress.finished_at
-    )
+    times = in_order(call["enqueued_at"], began[0], began[-1], progress.finished_at)
+    enqueued_at, started_at, attempted_at, finished_at = times
     errors = errors_of(failed)
     task = replace(task, priority=call["priority"], run_after=_time_of(call["run_after"]))
     result = replace(

@@ -147,10 +147,8 @@ class TaskRun:
         delivery = self._delivery
         if self._extras.has_result:
             history = failed_runs(delivery.history)
-            _store(
-                self._scope,
-                tasks.DjangoTaskStatusRecord("succeeded", delivery.attempts, history, self._run, finished_at, value),
-            )
+            progress = tasks.DjangoTaskStatusRecord("succeeded", delivery.attempts, history, self._run, finished_at, value)
+            _store(self._scope, progress)
         done = replace(running, status=TaskResultStatus.SUCCESSFUL, finished_at=self._end(finished_at))
         object.__setattr__(done, "_return_value", value)  # as Django's backends do: the class has no other way
         transaction.on_commit(lambda: self._finished(done), using=self._alias)

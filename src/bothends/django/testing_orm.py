@@ -108,11 +108,7 @@ class DjangoTestConnectionOrm(DjangoOrm):
                     with _protecting_test_transaction(test_connection) if test_connection.in_atomic_block else nullcontext():
                         yield
                 finally:
-                    test_connection.run_on_commit, added = (
-                        test_connection.run_on_commit[:before],
-                        test_connection.run_on_commit[before:],
-                    )
-                    self._call_all(deque(callback for _, callback, _ in added))
+                    self._call_all(deque(_take_callbacks(test_connection, before)))
         finally:
             connections[self._alias] = lent
             test_connection.ensure_connection()
@@ -172,8 +168,7 @@ class DjangoTestConnectionOrm(DjangoOrm):
         before = len(test_connection.run_on_commit)
         with block:
             call_after_commit(self._consumer, [callback])
-        test_connection.run_on_commit, added = test_connection.run_on_commit[:before], test_connection.run_on_commit[before:]
-        return [registered for _, registered, _ in added]
+        return _take_callbacks(test_connection, before)
 
     def _execute(self, execute: Callable[..., Any], sql: object, *rest: object) -> Any:
         """An execute wrapper that refuses the statements which a worker's connection would refuse. It repeats savepoint
@@ -190,6 +185,12 @@ class DjangoTestConnectionOrm(DjangoOrm):
         if savepoint and guard.phase is ConnectionGuardPhase.HANDLER:
             self._worker.execute(text)
         return result
+
+
+def _take_callbacks(connection: Any, before: int) -> list[Callable[[], object]]:
+    """Removes and returns the ``on_commit`` callbacks that follow the first ``before``."""
+    connection.run_on_commit, added = connection.run_on_commit[:before], connection.run_on_commit[before:]
+    return [callback for _, callback, _ in added]
 
 
 @contextmanager

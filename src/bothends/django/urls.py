@@ -37,19 +37,18 @@ def _dashboard(request: HttpRequest, /, bothends_page: str = "", **_: object) ->
     if not operates and not user.has_perm("bothends.view_dashboard"):
         raise PermissionDenied("The dashboard needs the permission bothends.view_dashboard or bothends.operate_dashboard.")
     headers = {name.lower(): str(value) for name, value in request.headers.items()} | {"host": request.get_host()}
-    return response_of(
-        _hosted.answer(
-            User(str(user.get_username() or user.pk)[:200], "operator" if operates else "viewer"),
-            get_token(request),
-            method=str(request.method),
-            scheme=str(request.scheme),
-            root=root,
-            path=page,
-            query=query_of(request),
-            headers=headers.items(),
-            body=request.read(REQUEST_MAX + 1),
-        )
+    answer = _hosted.answer(
+        User(str(user.get_username() or user.pk)[:200], "operator" if operates else "viewer"),
+        get_token(request),
+        method=str(request.method),
+        scheme=str(request.scheme),
+        root=root,
+        path=page,
+        query=query_of(request),
+        headers=headers.items(),
+        body=request.read(REQUEST_MAX + 1),
     )
+    return response_of(answer)
 
 
 def _to_login(request: HttpRequest, root: str, page: str) -> HttpResponse:

@@ -112,9 +112,8 @@ class RelayAndWorkerBuilder:
                 await asyncio.to_thread(self._app.preload)
                 consumers = self._app.consumers(assignment.get("service"), assignment.get("consumers") or ())
                 runtime_dir = directory(self._app.settings[consumers[0].service.name].runtime_dir)
-                membership = GroupMemberNumberLock(
-                    [self._group(c) for c in consumers], runtime_dir, index=assignment.get("member")
-                )
+                groups = [self._group(consumer) for consumer in consumers]
+                membership = GroupMemberNumberLock(groups, runtime_dir, index=assignment.get("member"))
                 stack.callback(membership.release)
                 resources = await self._lifespans(stack, consumers)
                 for consumer in consumers:
@@ -127,7 +126,7 @@ class RelayAndWorkerBuilder:
                 if assignment.get("purges", True):
                     for consumer in consumers:
                         purged.setdefault(consumer.service, []).append(consumer)
-                describes |= {"consumers": [self._group(c) for c in consumers], "member": membership.index}
+                describes |= {"consumers": groups, "member": membership.index}
             await asyncio.to_thread(self._check_schemas)  # before a broker is used: an embedded log would upgrade itself
             components += self._purgers(purged, (assignment.get("handover") or {}).get("purge_at", {}))
             if self._counts_s:
@@ -322,9 +321,8 @@ class RelayAndWorkerBuilder:
             features=wiring,
             host=self.host(settings, consumer.service.schema),
         )
-        component = self._component(
-            f"worker {worker.group}", worker, assignment, settings if consumer.schedule is None else None
-        )
+        broker_of = settings if consumer.schedule is None else None
+        component = self._component(f"worker {worker.group}", worker, assignment, broker_of)
         component.problem = worker.problem
         if self._replacement is not None:
             self._replacement.add(worker, component)
@@ -359,14 +357,8 @@ class RelayAndWorkerBuilder:
             broker = self.broker(settings) if uses_broker else None
             store = self.store(settings, service.schema)
             host = self._hosts.get((need_database(settings), service.schema))
-            purger = RetentionPurger(
-                store,
-                broker,
-                consumers,
-                settings,
-                retentions_sharing_tables(self._app, service),
-                host.connect if host else None,
-            )
+            retentions = retentions_sharing_tables(self._app, service)
+            purger = RetentionPurger(store, broker, consumers, settings, retentions, host.connect if host else None)
             purger.check()
             purger.due_at, self._purging[service.name] = due_at.get(service.name), purger
             if settings.purge_interval_s > 0:

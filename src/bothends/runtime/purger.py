@@ -134,8 +134,5 @@ class RetentionPurger:
                 run(warnings.clear(self._store.admin, settings.service, "not_purged"), connection)
                 self._warned = False
         if any(purged.rows.values()):
-            _log.info(
-                "purged",
-                **{what.replace(" ", "_"): n for what, n in purged.rows.items() if n},
-                longest_s=round(purged.longest_s, 4),
-            )
+            rows = {what.replace(" ", "_"): n for what, n in purged.rows.items() if n}
+            _log.info("purged", **rows, longest_s=round(purged.longest_s, 4))

@@ -49,10 +49,7 @@ class ProcessRecycleLimits(NamedTuple):
     @classmethod
     def of(cls, settings: Iterable[Settings]) -> ProcessRecycleLimits:
         """Returns the lowest replacement limits among the settings of these services."""
-        each = [
-            cls(service_settings.replace_after_runs or math.inf, service_settings.replace_at_mb or math.inf)
-            for service_settings in settings
-        ]
+        each = [cls(given.replace_after_runs or math.inf, given.replace_at_mb or math.inf) for given in settings]
         return cls(*map(min, zip(cls(), *each, strict=True)))
 
     def is_too_low(self, fresh_mb: float) -> bool:

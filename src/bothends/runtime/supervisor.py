@@ -185,9 +185,8 @@ class Supervisor:
                 self._check_child(child, now, excused)
             self._allow_replacements()
             self._announce()
-            started = [child.process for child in self._children if child.process] + [
-                spare.process for spare in self._standing_by
-            ]
+            started = [child.process for child in self._children if child.process]
+            started += [spare.process for spare in self._standing_by]
             reap_orphans(started, earlier)
             self._keep_spares(now)
             if self._signals and self._stop_by is None:
@@ -357,9 +356,8 @@ class Supervisor:
                 continue
             child.report = report
             if report.leased and child.stand_in is None:
-                child.stand_in = ChildProcessLeaseRenewer(
-                    child.assignment.name, [WorkerLeaseLocation(*database) for database in report.leased]
-                )
+                databases = [WorkerLeaseLocation(*database) for database in report.leased]
+                child.stand_in = ChildProcessLeaseRenewer(child.assignment.name, databases)
             self._tally.add((tuple(series), numbers) for series, numbers in report.counted)
 
     def _add_successor(self, child: _SupervisedProcess, handover: Mapping[str, object]) -> None:

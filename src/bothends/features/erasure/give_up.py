@@ -137,9 +137,8 @@ def _discard_parked(
     discarded: list[tuple[Name, bool]] = []
     if not (yield from erased_rows.lock_unless_leased(admin, queue)):
         return discarded
-    not_begun = yield from dropped_rows.not_begun(
-        store, queue.consumer, [(message.name[1], message.ref[-1]) for message in messages]
-    )
+    parked = [(message.name[1], message.ref[-1]) for message in messages]
+    not_begun = yield from dropped_rows.not_begun(store, queue.consumer, parked)
     for message in messages:
         position = message.ref[-1]
         if (locked := (yield from erased_rows.lock_parked(admin, queue, position))) is None:

@@ -36,11 +36,8 @@ def out_of_reach(search: ErasureKeySearch, *, has_erased: bool) -> list[Unerased
         places += _places_in_database(database, has_erased=has_erased)
     for service in search.console.app.services:
         if need_source(search.console.app.settings[service.name]) == "message":
-            places.append(
-                UnerasedDataLocation(
-                    f"events of {service.name} that wait in the write-ahead log", "a relay still publishes them"
-                )
-            )
+            what = f"events of {service.name} that wait in the write-ahead log"
+            places.append(UnerasedDataLocation(what, "a relay still publishes them"))
     consumers = [consumer for service in search.console.app.services for consumer in service.consumers.values()]
     if any(consumer.sequenced for consumer in consumers):
         places.append(UnerasedDataLocation("the key and its version in the table sequences", "until the consumer is forgotten"))
@@ -77,9 +74,8 @@ def _of_topic(search: ErasureKeySearch, topic: ErasureTopicSearch, at_s: float) 
     may_have_key = topic.has_key or topic.is_cut or not topic.is_log or name in search.topics_of_rows
     if may_have_key and not topic.is_missing:
         lasts, keep_s = _retention(topic)
-        yield UnerasedDataLocation(
-            f"the broker's records in {name}", lasts, name, None if keep_s is None else rfc3339(at_s + keep_s)
-        )
+        until = None if keep_s is None else rfc3339(at_s + keep_s)
+        yield UnerasedDataLocation(f"the broker's records in {name}", lasts, name, until)
 
 
 def _retention(topic: ErasureTopicSearch) -> tuple[str, float | None]:

@@ -38,7 +38,7 @@ def erase(
     runs."""
     for database in search.databases:
         database.ask(database.store.erasure.overwrite_deleted())
-        _write_audit_rows(search, database, survey, actor)
+        _audit_erasure(search, database, survey, actor)
     given_up = []
     if survey.unhandled:
         given_up = give_up(search, survey)
@@ -52,9 +52,7 @@ def erase(
     return given_up, search.survey()
 
 
-def _write_audit_rows(
-    search: ErasureKeySearch, database: AdminDatabase, survey: ErasureSearchResult, actor: AuditActor
-) -> None:
+def _audit_erasure(search: ErasureKeySearch, database: AdminDatabase, survey: ErasureSearchResult, actor: AuditActor) -> None:
     """Writes an audit row for each key. The row has only the key's hash, since the key itself may be personal data such as an
     address; the hash proves the erasure to whoever knows the key. The counts are totals over all keys."""
     rows: dict[str, int] = {}

@@ -57,7 +57,6 @@ from bothends.stores.erasure.key_search import (
     Ref,
     RowMentioningKey,
 )
-from bothends.stores.lost_events import received_manifests
 from bothends.stores.sagas import operations
 from bothends.stores.sagas.instance import instance_of
 from bothends.stores.steps import Steps
@@ -155,9 +154,8 @@ class ErasureKeySearch:
             self._search_sagas(database, wanted)
             self._search_by_name(database)
             self._search_mentions(database)
-        survey.unhandled = [
-            message._replace(key=shown(self._keys_by_id.get(message.id))) for message in dict.fromkeys(survey.unhandled)
-        ]
+        distinct = dict.fromkeys(survey.unhandled)
+        survey.unhandled = [message._replace(key=shown(self._keys_by_id.get(message.id))) for message in distinct]
         return survey
 
     def _scan(self, database: AdminDatabase, scan: ErasureTableScan) -> Iterator[Sequence[Ref]]:
@@ -228,9 +226,8 @@ class ErasureKeySearch:
                     stuck = _RELAY if row.lane in relayed and not event.at_rest else None
                     stuck = _SLOT if table == "outbox" and has_slot else stuck
                     state = _STATES[event.state]
-                    self._survey.unhandled.append(
-                        UnhandledMessageToErase(database.name, state, row.topic, row.name[1], stuck=stuck)
-                    )
+                    message = UnhandledMessageToErase(database.name, state, row.topic, row.name[1], stuck=stuck)
+                    self._survey.unhandled.append(message)
         for event in self._rows(database, key_search.kept_scan(admin, wanted), partial(key_search.kept_rows, admin)):
             self._add_event(database, "kept", event, belongs)
 
@@ -275,9 +272,8 @@ class ErasureKeySearch:
                 continue
             database = self.console.database(service)
             of_rows = [row.topic for row in self._survey.rows if row.database is database]
-            copies = [
-                consumer.dead_letter_topic for consumer in service.consumers.values() if self.target.topic in consumer.topics
-            ]
+            consumers = service.consumers.values()
+            copies = [consumer.dead_letter_topic for consumer in consumers if self.target.topic in consumer.topics]
             topics = [self.target.topic, *copies] if self.target.topic else [*uses(service, {}), *of_rows]
             for topic in topics:
                 if topic and not topic.endswith(manifests.SUFFIX) and (url, topic) not in self.topics:
@@ -304,42 +300,31 @@ class ErasureKeySearch:
             for table, at_s, arrival in self._published
             if table == "kept" or (arrival.topic not in logs and arrival.name not in aside)
         ]
-        owed = []
+        owed: list[DecodedEventToErase] = []
         for reader, events in grouped(published, lambda pair: pair[1].reader).items():
             record = reader.database.ask(answered(reader.database.store.admin, reader.row.id))
-            owed += [
-                arrival
-                for at_s, arrival in events
-                if reader.declared.inbox and at_s > record.since(arrival.topic, arrival.type)
-            ]
+            if reader.declared.inbox:
+                owed += [arrival for at_s, arrival in events if at_s > record.since(arrival.topic, arrival.type)]
         return owed
 
     def _add_unread(self, arrivals: list[DecodedEventToErase]) -> None:
         for (reader, source), group in grouped(arrivals, lambda arrival: (arrival.reader, arrival.name[0])).items():
-            admin = reader.database.store.admin
             for batch in chunks(group):
-                absent = reader.database.ask(
-                    received_manifests.absent(admin, reader.row.id, source, [a.name[1] for a in batch])
-                )
+                absent = reader.absent(source, [arrival.name[1] for arrival in batch])
                 for arrival in (arrival for arrival in batch if arrival.name[1] in absent):
                     stuck = None if reader.declared.inbox and arrival.name[1] else _NO_INBOX
                     self._survey.expected.append(arrival)
-                    self._survey.unhandled.append(
-                        UnhandledMessageToErase(
-                            reader.database.name, "unread", arrival.topic, arrival.name[1], reader.row.name, stuck
-                        )
-                    )
+                    service = reader.database.name
+                    message = UnhandledMessageToErase(service, "unread", arrival.topic, arrival.name[1], reader.row.name, stuck)
+                    self._survey.unhandled.append(message)
 
     def _add_unread_calls(self) -> None:
         """Adds the matching task calls that still wait at the broker, and so may be in no table. Skips calls with an inbox row,
         such as those that were erased by their id."""
         unread = [pair for search in self.topics.values() for pair in search.unread_calls]
         for (reader, source), group in grouped(unread, lambda pair: (pair[0].reader, pair[0].name[0])).items():
-            admin = reader.database.store.admin
             for batch in chunks([call for _, call in group]):
-                absent = reader.database.ask(
-                    received_manifests.absent(admin, reader.row.id, source, [call.id for call in batch])
-                )
+                absent = reader.absent(source, [call.id for call in batch])
                 for call in batch:
                     self._note_call(call if call.id in absent else None)
 
@@ -364,23 +349,18 @@ class ErasureKeySearch:
         since its parked message does."""
         topic = received.record.origin.topic
         is_settled = received.state not in ("parked", "open")
-        self._add_row(
-            ErasableMessageRow(database, table, received.ref, topic, (received.source, received.id), is_settled),
-            received.record,
-        )
+        row = ErasableMessageRow(database, table, received.ref, topic, (received.source, received.id), is_settled)
+        self._add_row(row, received.record)
         if not is_settled:
             consumer: StoredConsumer | None = self.consumers[database].get(received.consumer)
             stuck = None if (database, received.consumer) in self._own or self.target.topic else _FOREIGN
             state: State = "parked" if received.state == "parked" else "dead"
-            self._survey.unhandled.append(
-                UnhandledMessageToErase(database.name, state, topic, received.id, consumer and consumer.name, stuck)
-            )
+            message = UnhandledMessageToErase(database.name, state, topic, received.id, consumer and consumer.name, stuck)
+            self._survey.unhandled.append(message)
         if received.state != "done" and received.reason != "conflict":
             for reader in self._readers:
-                is_sequenced_reader = (
-                    reader.database is database and reader.row.id == received.consumer and reader.declared.sequenced
-                )
-                if is_sequenced_reader and (arrival := reader.arrival(received.record)) is not None:
+                is_its_reader = reader.database is database and reader.row.id == received.consumer
+                if is_its_reader and reader.declared.sequenced and (arrival := reader.arrival(received.record)) is not None:
                     self._survey.abandoned.append(arrival)
 
     def _search_tasks(self, database: AdminDatabase, wanted: ErasureCriteria) -> None:
@@ -410,9 +390,8 @@ class ErasureKeySearch:
                 self.seen.add(key)
             return key is not None
 
-        without_commands = {
-            row.id for row, _, declared in self.console.owned(database) if declared is not None and not declared.commands
-        }
+        owned = self.console.owned(database)
+        without_commands = {row.id for row, _, declared in owned if declared is not None and not declared.commands}
         places: list[tuple[DigestTable, int | None]] = [("effects", None), ("requests", None)]
         places += [("inbox", consumer) for consumer in self.consumers[database] if consumer not in without_commands]
         for table, consumer in places:
@@ -450,11 +429,8 @@ class ErasureKeySearch:
 
     def _search_mentions(self, database: AdminDatabase) -> None:
         admin, target = database.store.admin, self.target
-        mentions = [
-            (target.by_short.get(key), mention)
-            for key, mention in database.ask(key_search.marked_calls(admin))
-            if key is not None
-        ]
+        marked = database.ask(key_search.marked_calls(admin))
+        mentions = [(target.by_short.get(key), mention) for key, mention in marked if key is not None]
         for refs in self._scan(database, key_search.resent_key_scan(target.by_short)):
             of_topic = [(topic, key) for *_, topic, key in refs if target.topic in (None, topic)]
             mentions += [(target.by_short[key], RowMentioningKey("resent_keys", (topic, key))) for topic, key in of_topic]
@@ -494,9 +470,8 @@ class ErasureKeySearch:
             among = [id for id in (run["message_id"], *run["one_of"]) if id in ids]
             if run["consumer"] in readers and (among or run["key"] in keys):
                 id = among[0] if among else run["message_id"]
-                self._survey.unhandled.append(
-                    UnhandledMessageToErase(database.name, "running", topic, id or "", run["consumer"], _RUNNING)
-                )
+                message = UnhandledMessageToErase(database.name, "running", topic, id or "", run["consumer"], _RUNNING)
+                self._survey.unhandled.append(message)
 
     def _search_by_name(self, database: AdminDatabase) -> None:
         admin = database.store.admin

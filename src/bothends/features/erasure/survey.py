@@ -20,6 +20,7 @@ from bothends.stores.common.parked_messages import Name
 from bothends.stores.common.sequences import VersionedEntityKey
 from bothends.stores.consumers import StoredConsumer
 from bothends.stores.erasure.key_search import Ref, RowMentioningKey
+from bothends.stores.lost_events import received_manifests
 from bothends.stores.rows import queue_key
 from bothends.stores.sagas.instance import SagaStepRecord, message_id
 
@@ -74,15 +75,11 @@ class KeysToErase:
 
     def keys_of_step(self, instance: str, step: SagaStepRecord) -> list[bytes]:
         """Returns the keys to erase that a saga step's command or undo command has."""
-        keys = [
-            (
-                message_id(instance, step.name, "do" if command is step.command else "undo")
-                if command.key is None
-                else command.key
-            ).encode()
-            for command in (step.command, step.undo)
-            if command is not None and self.topic in (None, command.topic)
-        ]
+        keys = []
+        for command in (step.command, step.undo):
+            if command is not None and self.topic in (None, command.topic):
+                role: Literal["do", "undo"] = "do" if command is step.command else "undo"
+                keys.append((message_id(instance, step.name, role) if command.key is None else command.key).encode())
         return [key for key in keys if key in self.keys]
 
 
@@ -100,6 +97,10 @@ class ErasureConsumerAndDatabase:
     row: StoredConsumer
     declared: Consumer
     carried: MigratedConsumerState | None
+
+    def absent(self, source: str, ids: Sequence[str]) -> set[str]:
+        """Returns those ``ids`` of a source that have not reached this consumer."""
+        return self.database.ask(received_manifests.absent(self.database.store.admin, self.row.id, source, ids))
 
     def envelope(self, record: Record) -> Delivery:
         return read_envelope(self.declared, record if self.carried is None else self.carried.as_then(record))

@@ -71,9 +71,8 @@ class ErasureTopicSearch:
                         if names:
                             on_match(record, names, key)
                         elif (call := calls.in_record(plain)) is not None:
-                            self._calls += [
-                                (record.origin, arrival, call) for reader in self.readers if (arrival := reader.arrival(plain))
-                            ]
+                            arrivals = (reader.arrival(plain) for reader in self.readers)
+                            self._calls += [(record.origin, arrival, call) for arrival in arrivals if arrival]
                     advance()
                 self.is_log = True
             self.error = None
@@ -108,10 +107,10 @@ class ErasureTopicSearch:
         for reader in self.readers:
             if not is_match:
                 message = reader.declared.format and target.has_topic(record) and reader.envelope(record).message
-                if (
-                    not message
-                    or (message_key := message.id.encode() if message.key is None else message.key) not in target.keys
-                ):
+                if not message:
+                    continue
+                message_key = message.id.encode() if message.key is None else message.key
+                if message_key not in target.keys:
                     continue
                 key = message_key
                 names.add((message.source, message.id))
@@ -132,9 +131,8 @@ class ErasureTopicSearch:
         }
 
     def _find_unread(self) -> list[DecodedEventToErase]:
-        positions = self._read_positions(
-            {arrival.reader for _, arrival in self._arrivals} | {arrival.reader for _, arrival, _ in self._calls}
-        )
+        readers = {arrival.reader for _, arrival in self._arrivals} | {arrival.reader for _, arrival, _ in self._calls}
+        positions = self._read_positions(readers)
 
         def is_unread(origin: RecordPosition, arrival: DecodedEventToErase) -> bool:
             return origin.offset >= positions.get((arrival.reader, origin.partition), -1)

@@ -28,17 +28,8 @@ from bothends.errors import PositionLost
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
 from bothends.service.first_release import as_carried
-from bothends.stores import Store
-from bothends.stores.carried_over import (
-    RETRY,
-    MigratedConsumerState,
-    carried,
-    id_name,
-    keep,
-    latest_source,
-    shorten_keys,
-    with_effects,
-)
+from bothends.stores import Store, carried_over
+from bothends.stores.carried_over import RETRY, MigratedConsumerState, carried, id_name
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import StoredConsumer
 from bothends.stores.inbox_types import NewInboxEntry
@@ -47,12 +38,8 @@ from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 from bothends.telemetry import logs
 
-_ATTEMPTS, _NOT_BEFORE, _ERROR, _ORIGIN = _HEADERS = (
-    "bothends-attempts",
-    "bothends-not-before",
-    "bothends-error",
-    "bothends-origin",
-)
+_HEADERS = ("bothends-attempts", "bothends-not-before", "bothends-error", "bothends-origin")
+_ATTEMPTS, _NOT_BEFORE, _ERROR, _ORIGIN = _HEADERS
 _NUMBER = re.compile(rb"[0-9]{1,12}(\.[0-9]{1,6})?")
 _POSITION = re.compile(rb"(.+):([0-9]{1,9}):([0-9]{1,18}):(-1|[0-9]{1,18})")
 """Topic, partition, offset and timestamp."""
@@ -60,6 +47,7 @@ _ATTEMPTS_MAX = 1_000_000_000
 _ELSEWHERE_MAX = 100
 _SILENT_S = 60.0
 """Seconds after which the database ends the transaction of a frozen worker."""
+_CopyAndOriginal = tuple[Delivery, Delivery]
 _log = logs.get("worker")
 
 
@@ -68,13 +56,7 @@ class LegacyConsumerUpgrade:
     ``group`` is its full name in the code."""
 
     def __init__(
-        self,
-        consumer: Consumer,
-        group: str,
-        row: StoredConsumer,
-        store: Store,
-        connection: Connection,
-        broker: Broker,
+        self, consumer: Consumer, group: str, row: StoredConsumer, store: Store, connection: Connection, broker: Broker
     ) -> None:
         self._consumer = consumer
         self._group = group
@@ -103,7 +85,7 @@ class LegacyConsumerUpgrade:
             return
         for topic in self._list_retry_topics(note):
             yield from self._take_over_topic(topic, note)
-        self._change_note(self._as_steps(lambda note: replace(note, done=True)))
+        self._update_note(lambda note: replace(note, done=True))
 
     def _change_note(self, change: Callable[[MigratedConsumerState], Steps[MigratedConsumerState]]) -> MigratedConsumerState:
         """Applies ``change`` to the stored migration note in a transaction, unless another worker has finished the migration.
@@ -115,29 +97,28 @@ class LegacyConsumerUpgrade:
             assert note is not None
             if not note.done:
                 note = yield from change(note)
-                yield from keep(self._admin, self._row.id, note)
+                yield from carried_over.keep(self._admin, self._row.id, note)
             yield from self._inbox.check_commit(None, admitted.transaction, last=True)
             return note
 
         self.note = in_transaction(self._connection, steps)
         return self.note
 
-    @staticmethod
-    def _as_steps(
-        change: Callable[[MigratedConsumerState], MigratedConsumerState],
-    ) -> Callable[[MigratedConsumerState], Steps[MigratedConsumerState]]:
+    def _update_note(self, change: Callable[[MigratedConsumerState], MigratedConsumerState]) -> MigratedConsumerState:
+        """Like ``_change_note``, for a change that needs no SQL."""
+
         def steps(note: MigratedConsumerState) -> Steps[MigratedConsumerState]:
             yield from ()
             return change(note)
 
-        return steps
+        return self._change_note(steps)
 
     # How messages are named
 
     def _confirm_naming(self, note: MigratedConsumerState) -> Steps[MigratedConsumerState]:
         if note.started:
             return note
-        yield from shorten_keys(self._admin, self._row.id)
+        yield from carried_over.shorten_keys(self._admin, self._row.id)
         name = self._consumer.name if self._group == note.group else note.name
         return replace(note, started=True, name=name, foreign=(yield from self._had_format(note)))
 
@@ -146,7 +127,7 @@ class LegacyConsumerUpgrade:
         its latest message shows that the format is new."""
         if (format := self._consumer.format) is None:
             return False
-        source = yield from latest_source(self._admin, self._row.id)
+        source = yield from carried_over.latest_source(self._admin, self._row.id)
         return source is None or source in (format.source, *(f"topic:{topic}" for topic in note.topics))
 
     def _record_topic_ids(self, note: MigratedConsumerState) -> MigratedConsumerState:
@@ -156,13 +137,11 @@ class LegacyConsumerUpgrade:
         if broker in note.elsewhere:
             return note
         if not (ids := self._broker.topic_ids(note.topics)):
-            return self._change_note(
-                self._as_steps(lambda note: replace(note, elsewhere=(*note.elsewhere, broker)[-_ELSEWHERE_MAX:]))
-            )
+            return self._update_note(lambda note: replace(note, elsewhere=(*note.elsewhere, broker)[-_ELSEWHERE_MAX:]))
         lags = self._broker.lag(note.group, [topic for topic in self._consumer.topics if topic in ids])
         if self._row.handled and lags and all(lag.position < 0 for lag in lags):
             raise PositionLost(lags[0].topic, lags[0].partition, position=-1, low=lags[0].low, high=lags[0].high)
-        return self._change_note(self._as_steps(lambda note: replace(note, topic_ids=ids) if note.topic_ids is None else note))
+        return self._update_note(lambda note: replace(note, topic_ids=ids) if note.topic_ids is None else note)
 
     # Retry topics
 
@@ -195,14 +174,14 @@ class LegacyConsumerUpgrade:
         yield from audit(self._admin, actor, "lost a retry topic", self._group, {"topic": topic})
         return note
 
-    def _decode_retry(self, record: Record) -> tuple[Delivery, Delivery]:
+    def _decode_retry(self, record: Record) -> _CopyAndOriginal:
         """Decodes a record of a retry topic twice: as the retry copy, and as the original that failed. A ``format`` may give
         them different ids and sources, since these can depend on the topic."""
         record = replace(record, log="")
         return read_envelope(self._consumer, record), read_envelope(self._consumer, _restore_original(record))
 
     def _record_first_names(
-        self, page: Sequence[tuple[Delivery, Delivery]], note: MigratedConsumerState
+        self, page: Sequence[_CopyAndOriginal], note: MigratedConsumerState
     ) -> Steps[MigratedConsumerState]:
         """Adds inbox rows under the original source and id of messages that the inbox knows only by those of a retry copy, so
         that no other copy runs."""
@@ -219,9 +198,7 @@ class LegacyConsumerUpgrade:
         admitted = yield from self._inbox.admit(self._row.id, list(entries.values()), lock_timeout_ms=None, lease_s=_SILENT_S)
         return set(admitted.fresh)
 
-    def _park_page(
-        self, page: Sequence[tuple[Delivery, Delivery]], note: MigratedConsumerState
-    ) -> Steps[MigratedConsumerState]:
+    def _park_page(self, page: Sequence[_CopyAndOriginal], note: MigratedConsumerState) -> Steps[MigratedConsumerState]:
         topic, partition, last = page[-1][0].record.origin
         begin = note.positions.get(place := f"{topic}:{partition}", 0)
         page = [
@@ -233,7 +210,7 @@ class LegacyConsumerUpgrade:
             page = yield from self._admit_unknown(page)
         # A run of the copy may have called an external system. Those calls are recorded under the copy's source and id, so such
         # a message keeps them.
-        called = yield from with_effects(self._admin, self._row.id, [copy.name for copy, _ in page])
+        called = yield from carried_over.with_effects(self._admin, self._row.id, [copy.name for copy, _ in page])
         page = [(copy, copy if copy.name in called and copy.name != first.name else first) for copy, first in page]
         if self._consumer.inbox:
             yield from self._admit_messages([delivery for _, delivery in page])
@@ -245,14 +222,11 @@ class LegacyConsumerUpgrade:
             delays[message.queue] = max(delay_s, delays.get(message.queue, 0.0))
         # Lock the blocked keys, so that none is released meanwhile.
         yield from self._inbox.blocked(self._row.id, sorted(delays))
-        yield from self._inbox.park(
-            self._row.id,
-            messages,
-            [BlockedKey(key, KeyBlockReason.RETRYING.value, delay_s) for key, delay_s in delays.items()],
-        )
+        blocked = [BlockedKey(key, KeyBlockReason.RETRYING.value, delay_s) for key, delay_s in delays.items()]
+        yield from self._inbox.park(self._row.id, messages, blocked)
         return replace(note, positions=note.positions | {place: max(begin, last + 1)})
 
-    def _admit_unknown(self, page: Sequence[tuple[Delivery, Delivery]]) -> Steps[list[tuple[Delivery, Delivery]]]:
+    def _admit_unknown(self, page: Sequence[_CopyAndOriginal]) -> Steps[list[_CopyAndOriginal]]:
         """Adds the messages to the inbox, and returns those that it did not have. A message whose id the inbox has with other
         content becomes a dead letter."""
         fresh = yield from self._admit_messages([first for _, first in page])
@@ -263,17 +237,10 @@ class LegacyConsumerUpgrade:
                 fresh.discard(first.name)
                 unknown.append((copy, first))
             elif first.name in known and known[first.name].hash != first.hash:
-                yield from self._inbox.dead_letter(
-                    self._row.id,
-                    self._consumer.owner or "",
-                    [
-                        first.to_stored(
-                            reason="conflict",
-                            error="the inbox has this id with another content",
-                            fingerprint=fingerprint_of_reason("conflict", first.message.type),
-                        )
-                    ],
-                )
+                fingerprint = fingerprint_of_reason("conflict", first.message.type)
+                error = "the inbox has this id with another content"
+                letter = first.to_stored(reason="conflict", error=error, fingerprint=fingerprint)
+                yield from self._inbox.dead_letter(self._row.id, self._consumer.owner or "", [letter])
         return unknown
 
 

@@ -124,18 +124,10 @@ def _park_job_run(config: ConsumerRuntime, planned: datetime) -> Steps[None]:
     inbox = config.store.inbox
     planned_s = int(planned.timestamp())
     envelope = {"id": _id_of(planned_s), "source": config.group, "type": describe(JobRun).type}
-    delivery = read(
-        config.consumer,
-        Record(
-            RecordPosition(JOB.topic, 0, planned_s),
-            None,
-            encode(JobRun(planned)),
-            [(f"ce_{name}", value.encode()) for name, value in envelope.items()],
-            planned_s * 1000,
-        ),
-    )
-    yield from inbox.admit(
-        config.number, [NewInboxEntry(*delivery.name, delivery.hash)], lock_timeout_ms=None, lease_s=config.lease_s
-    )
+    headers = [(f"ce_{name}", value.encode()) for name, value in envelope.items()]
+    record = Record(RecordPosition(JOB.topic, 0, planned_s), None, encode(JobRun(planned)), headers, planned_s * 1000)
+    delivery = read(config.consumer, record)
+    entry = NewInboxEntry(*delivery.name, delivery.hash)
+    yield from inbox.admit(config.number, [entry], lock_timeout_ms=None, lease_s=config.lease_s)
     stored = delivery.to_stored(reason="planned", error="", fingerprint="")._replace(queue=_JOB_RUNS_KEY)
     yield from inbox.park(config.number, [stored], [BlockedKey(_JOB_RUNS_KEY, KeyBlockReason.RETRYING.value, 0.0)])

@@ -56,9 +56,8 @@ class LimitSlotAllocator:
 
     def __init__(self, consumer: Consumer, *, may_pause: bool) -> None:
         self._may_pause = may_pause
-        self._declared = {
-            name: RateAndConcurrencyBounds(limit.rate, limit.running) for name, limit in declared_limits(consumer).items()
-        }
+        limits = declared_limits(consumer)
+        self._declared = {name: RateAndConcurrencyBounds(limit.rate, limit.running) for name, limit in limits.items()}
         self.pacing = pacing_limits(consumer) if may_pause else set()
         self._bounds = self._declared
         self._rates: Mapping[str, RateLimit] = {}
@@ -143,9 +142,8 @@ class LimitSlotAllocator:
             ready_s = counter.find_ready_time(slots.now_s)
             again_s = ready_s - until_s if until_s < ready_s < math.inf else POLL_S
             capacities[line] = ParkedKeyReleaseQuota(int(min(counter.count_room(slots.now_s, until_s), WOKEN_MAX)), again_s)
-        yield from self._note_refused_lines(
-            config, {line: use for line, use in uses.items() if not capacities[line].keys}, slots
-        )
+        refused = {line: use for line, use in uses.items() if not capacities[line].keys}
+        yield from self._note_refused_lines(config, refused, slots)
         return capacities
 
     def _note_refused_lines(
@@ -189,9 +187,8 @@ class LimitSlotAllocator:
         self, config: ConsumerRuntimeView, uses: Collection[AppliedLimit], slots: RateLimitLastGrantTimes
     ) -> Steps[dict[str, LimitAvailability]]:
         bounds = self._bounds
-        has_running = any(bounds[use.limit].running for use in uses)
         running = Tally[str]()
-        if has_running:
+        if any(bounds[use.limit].running for use in uses):
             running = yield from config.store.inbox.count_running(partial(self._select_ended_markers, config))
         return {
             use.counter: LimitAvailability(

@@ -142,9 +142,8 @@ class ParkedMessageDropper:
     def _decide(self, page: _Page, *, is_dry: bool) -> Steps[dict[ParkedOrDeadMessage, str]]:
         """Returns the reason for each message that must not be dropped. Marks the entity versions of the other messages as
         handled, since later versions would otherwise wait for them."""
-        waiting = yield from dropped_rows.not_begun(
-            self._store, self._row.id, [(stored.id, stored.position) for stored in page]
-        )
+        parked = [(stored.id, stored.position) for stored in page]
+        waiting = yield from dropped_rows.not_begun(self._store, self._row.id, parked)
         has_order = self._consumer.sequenced and self._consumer.gap != "pass"
         left = {}
         for stored, delivery in page.items():

@@ -36,14 +36,13 @@ def read_waits(admin: AdminSteps, number: int, name: str, declared: Consumer | N
     for limit, limit_lines in sorted(by_limit.items()):
         keys = [line.keys for line in limit_lines.values()]
         longest = sorted(limit_lines.items(), key=lambda pair: (-pair[1].keys, -pair[1].age_s))[:_LONGEST_MAX]
+        stuck_s = None if declared is None else (yield from _measure_standstill(admin, number, declared, limit, limit_lines))
         wait: LimitWait = {
             "limit": limit,
             "consumer": name,
             "keys": at_least(sum(keys), len(lines) >= LISTED_MAX or max(keys) >= COUNT_MAX),
             "oldest_age_s": rounded(max(line.age_s for line in limit_lines.values())),
-            "stuck_s": None
-            if declared is None
-            else (yield from _measure_standstill(admin, number, declared, limit, limit_lines)),
+            "stuck_s": stuck_s,
             "longest": [_describe_value(use, line) for use, line in longest if use.digest],
             "capped": [],
         }
@@ -113,20 +112,19 @@ def list_limits(console: AdminSession, database: AdminDatabase) -> list[LimitSta
         declared = RateAndConcurrencyBounds() if limit is None else RateAndConcurrencyBounds(limit.rate, limit.running)
         bounds = declared.replaced_by(overrides.get(name))
         by = None if limit is None else limit.by
-        statuses.append(
-            {
-                "limit": name,
-                "service": database.name,
-                "rate": bounds.rate,
-                "running": bounds.running,
-                "by": by if by is None or isinstance(by, str) else "a function",
-                "overridden": name in overrides,
-                "declared_rate": declared.rate,
-                "declared_running": declared.running,
-                "consumers": consumers,
-                "waits": [wait for wait in waits if wait["limit"] == name],
-            }
-        )
+        status: LimitStatus = {
+            "limit": name,
+            "service": database.name,
+            "rate": bounds.rate,
+            "running": bounds.running,
+            "by": by if by is None or isinstance(by, str) else "a function",
+            "overridden": name in overrides,
+            "declared_rate": declared.rate,
+            "declared_running": declared.running,
+            "consumers": consumers,
+            "waits": [wait for wait in waits if wait["limit"] == name],
+        }
+        statuses.append(status)
     return statuses
 
 

@@ -118,9 +118,8 @@ def allot(
         allowed_s = max(min(paced_s, latest_s), now_s + grace_s) if allotment.start_s is None else allotment.start_s
         late = [use for use, at_s in ready.items() if at_s > allowed_s and use not in pacing]
         if key in waiting or late:
-            allotment.refused[number] = waiting[key] = waiting.get(key) or _choose_blocking_limit(
-                late, counters, now_s, allowed_s
-            )
+            waiting[key] = waiting.get(key) or _choose_blocking_limit(late, counters, now_s, allowed_s)
+            allotment.refused[number] = waiting[key]
         elif paced_s > latest_s:
             stopping = [use for use, at_s in pacing.items() if at_s > latest_s]
             allotment.paced_by = _choose_blocking_limit(stopping, counters, now_s, latest_s), paced_s

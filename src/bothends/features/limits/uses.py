@@ -26,9 +26,8 @@ def find_applicable_limits(consumer: Consumer, delivery: Delivery) -> Sequence[A
         assert delivery.handler is not None
         limits = {limit.name: limit for limit in (*consumer.limits, *delivery.handler.limits)}.values()
         try:
-            delivery.uses = sorted(
-                (_use_of(limit.name, limit.by, delivery, delivery.event) for limit in limits), key=lambda use: not use.digest
-            )
+            uses = (_use_of(limit.name, limit.by, delivery, delivery.event) for limit in limits)
+            delivery.uses = sorted(uses, key=lambda use: not use.digest)
         except Undecodable as error:
             delivery.decoded = DecodeStatus.BROKEN
             delivery.problem = error

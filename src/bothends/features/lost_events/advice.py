@@ -56,20 +56,12 @@ class ConfigurationAdvice(NamedTuple):
 
 def advise(console: AdminSession, service: str | None, examined: Examined) -> list[ConfigurationAdvice]:
     """Recommends ``outbox_keep``, once, if a broker can lose events that are not kept."""
-    rules = sorted(
-        {
-            risk.rule
-            for where, risks in examined.items()
-            if where.startswith(("broker ", "topic ", "consumer "))
-            for risk in risks
-        }
-        & _LOSSES
-    )
+    of_brokers = [risks for where, risks in examined.items() if where.startswith(("broker ", "topic ", "consumer "))]
+    rules = sorted({risk.rule for risks in of_brokers for risk in risks} & _LOSSES)
     if not rules:
         return []
-    names = ", ".join(
-        chosen.name for chosen in console.app.chosen(service) if _could_keep(chosen) and _publishes(console.app, chosen)
-    )
+    services = console.app.chosen(service)
+    names = ", ".join(chosen.name for chosen in services if _could_keep(chosen) and _publishes(console.app, chosen))
     if not names and not (all(map(_could_keep, console.app.services)) and _lacks_manifests(console, service)):
         return []
     return [

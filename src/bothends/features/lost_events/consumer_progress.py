@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol
 
-from bothends.brokers.contract import Broker, Lag, Partition, Queues
+from bothends.brokers.contract import Broker, Partition, Queues
 from bothends.engine.repairs.topic_records import has_unread
 
 _MARKS_MAX = 1_000
@@ -67,14 +67,13 @@ class LogConsumerProgress:
         lags = self._broker.lag(self._group, list(topic_ids)) if topic_ids else []
         self._trimmed = {lag.topic for lag in lags if lag.low}
         if self._awaited is None or self._awaited.topic_ids != topic_ids:
-            self._awaited = _EndOffsetSnapshot(
-                newest, topic_ids, {Partition(lag.topic, lag.partition): lag.high for lag in lags}
-            )
+            ends = {Partition(lag.topic, lag.partition): lag.high for lag in lags}
+            self._awaited = _EndOffsetSnapshot(newest, topic_ids, ends)
         by_partition = {Partition(lag.topic, lag.partition): lag for lag in lags}
         if not all(self._has_all_ends(topic, self._awaited) for topic in self._topics):
             self._awaited = None
         elif all(
-            partition in by_partition and self._has_read(by_partition[partition], end)
+            partition in by_partition and not has_unread(self._broker, by_partition[partition], end)
             for partition, end in self._awaited.ends.items()
         ):
             self._reached.append((now, self._awaited.newest))
@@ -88,9 +87,6 @@ class LogConsumerProgress:
         partitions without a leader. A deleted topic counts as complete, since it can deliver nothing more."""
         state = self._broker.topic(topic)
         return state.state == "missing" or sum(partition.topic == topic for partition in noted.ends) >= max(1, state.partitions)
-
-    def _has_read(self, lag: Lag, end: int) -> bool:
-        return not has_unread(self._broker, lag, end)
 
     def note_arrival(self, manifest: int, *, whole: bool) -> None:
         """Does nothing: the positions show the progress."""
@@ -111,12 +107,7 @@ class QueueConsumerCatchUpProgress:
     has_positions = False
 
     def __init__(
-        self,
-        queues: Queues,
-        group: str,
-        topics: Sequence[str],
-        keeps_up: Callable[[bool], bool],
-        patience_s: float,
+        self, queues: Queues, group: str, topics: Sequence[str], keeps_up: Callable[[bool], bool], patience_s: float
     ) -> None:
         self._queues = queues
         self._group = group

@@ -110,17 +110,11 @@ class LostEventDetector:
         loaded = False
         scan.first_left = math.inf
         while absent < _ABSENT_MAX and looked_at < _MANIFESTS_MAX:
-            batch = run(
-                received_manifests.open_manifests(
-                    self._admin,
-                    self._consumer_id,
-                    missing=scan.missing,
-                    after=scan.after,
-                    most=_AT_ONCE,
-                    but=self._foreign_sources if loaded and not scan.missing else (),
-                ),
-                connection,
+            foreign = self._foreign_sources if loaded and not scan.missing else ()
+            lookup = received_manifests.open_manifests(
+                self._admin, self._consumer_id, missing=scan.missing, after=scan.after, most=_AT_ONCE, but=foreign
             )
+            batch = run(lookup, connection)
             if not batch:
                 scan.after = 0
                 break
@@ -131,9 +125,8 @@ class LostEventDetector:
                 if absent >= _ABSENT_MAX:
                     break
                 if scan.missing or manifest.origin not in self._foreign_sources:
-                    left = self._compare_manifest(
-                        connection, manifest, self._sources.get(manifest.origin), final=manifest.id <= caught_up_to
-                    )
+                    source = self._sources.get(manifest.origin)
+                    left = self._compare_manifest(connection, manifest, source, final=manifest.id <= caught_up_to)
                     settled = count_of(manifest.pages) - left
                     absent = absent + left
                     in_vain = in_vain + left - settled + (0 if settled else _MANIFEST_COSTS)
@@ -212,11 +205,9 @@ class LostEventDetector:
         self, connection: Connection, manifest: ManifestWithMissingEvents, source: EventLossTrackingRow, types: Container[str]
     ) -> set[str]:
         wanted = [id for _, by_type in manifest.pages for type_, ids in by_type.items() if type_ in types for id in ids]
-        absent = (
-            run(received_manifests.absent(self._admin, self._consumer_id, source.source, wanted), connection)
-            if wanted
-            else set()
-        )
+        if not wanted:
+            return set()
+        absent = run(received_manifests.absent(self._admin, self._consumer_id, source.source, wanted), connection)
         if len(absent) < len(set(wanted)) and not manifest.missing:
             self._progress.note_arrival(manifest.id, whole=not absent)
         return absent

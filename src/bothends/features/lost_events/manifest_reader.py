@@ -11,11 +11,7 @@ from bothends.base.codecs.manifests import Page, PublishedEventsManifest
 from bothends.brokers.contract import Broker, Partition, StartAt, Subscription, queues_for
 from bothends.engine.worker.worker import Worker
 from bothends.errors import BothendsError, PositionLost, PublishError
-from bothends.features.lost_events.consumer_progress import (
-    ConsumerCatchUpProgress,
-    LogConsumerProgress,
-    QueueConsumerCatchUpProgress,
-)
+from bothends.features.lost_events import consumer_progress
 from bothends.features.lost_events.inbox_comparison import LostEventDetector
 from bothends.message import Record, RecordPosition
 from bothends.stores import coverage, warnings
@@ -105,11 +101,11 @@ class EventManifestReader:
         self._young_since = time.monotonic() - young_s
         self._round_at = 0.0
         listed = list(self.listed_by.values())
-        progress: ConsumerCatchUpProgress
+        progress: consumer_progress.ConsumerCatchUpProgress
         if (queues := queues_for(broker, listed[0])) is None:
-            progress = LogConsumerProgress(broker, self.group, listed, reported_s)
+            progress = consumer_progress.LogConsumerProgress(broker, self.group, listed, reported_s)
         else:
-            progress = QueueConsumerCatchUpProgress(queues, self.group, listed, self._keeps_up, quiet_s)
+            progress = consumer_progress.QueueConsumerCatchUpProgress(queues, self.group, listed, self._keeps_up, quiet_s)
         # On queues, only a comparison shows that events are still arriving. So no manifest with events may take the shortcut
         # that skips it.
         self._events_together_max = _EVENTS_TOGETHER_MAX if progress.has_positions else 0
@@ -275,9 +271,8 @@ class EventManifestReader:
             except ValueError as error:
                 unreadable.append((record, str(error)))
         yield from self._store.admin.lock(received_manifests.lock_of(self.consumer_id))
-        yield from received_manifests.receive(
-            self._store.admin, self.consumer_id, received, young_s=time.monotonic() - self._young_since
-        )
+        young_s = time.monotonic() - self._young_since
+        yield from received_manifests.receive(self._store.admin, self.consumer_id, received, young_s=young_s)
         for record, why in unreadable:
             yield from self._skip_record(record, why)
 

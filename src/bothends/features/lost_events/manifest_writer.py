@@ -98,9 +98,8 @@ class EventManifestWriter:
         keep = self._keeper.keeps.get(topic.source)
         ended = keep is None or not keep.on or now_s - busy_at > keep.seconds
         topic = topic._replace(listed=topic.listed + len(pages), listed_at=now_s, busy_at=busy_at, ended=ended)
-        self._pipeline.run_fenced(
-            kept_events.list_pages(self._pipeline.steps.held, self._admin, self._pipeline.me, topic, pages)
-        )
+        listing = kept_events.list_pages(self._pipeline.steps.held, self._admin, self._pipeline.me, topic, pages)
+        self._pipeline.run_fenced(listing)
         return topic
 
     def _add_to_outbox(self, topic: ManifestCountersRow) -> None:

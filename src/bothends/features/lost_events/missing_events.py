@@ -83,16 +83,12 @@ def verification(
     for _, family in sorted(families.items()):
         verified.append((yield from _of_outbox(admin, number, group, family)))
     no_manifests = "no manifests come, which takes a relay of bothends and outbox_keep="
-    others = [
-        f"topic {topic}: {no_manifests}" for topic in topics if topic not in {comparison["topic"] for comparison in verified}
-    ]
+    verified_topics = {comparison["topic"] for comparison in verified}
+    others = [f"topic {topic}: {no_manifests}" for topic in topics if topic not in verified_topics]
     if verified and not others:
         recent = yield from stored.recent_sources(admin, number, _RECENT_MAX)
-        others = [
-            f"source {source}: {no_manifests}"
-            for source in recent
-            if source not in {comparison["source"] for comparison in verified}
-        ][:_IDS_SHOWN]
+        verified_sources = {comparison["source"] for comparison in verified}
+        others = [f"source {source}: {no_manifests}" for source in recent if source not in verified_sources][:_IDS_SHOWN]
     return {"verified": verified, "not_verified": others}
 
 
@@ -134,9 +130,8 @@ def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[Ev
 def _command(source: EventLossTrackingRow, choice: Sequence[str], group: str) -> str:
     """Returns the ``bothends outbox resend`` command that sends the events in ``choice`` to ``group``. A single command must
     select all missing events: with two commands, earlier events could arrive after later ones."""
-    return shlex.join(
-        ["bothends", "outbox", "resend", "--source", source.source, "--topic", source.topic, *choice, "--for", group]
-    )
+    words = ["bothends", "outbox", "resend", "--source", source.source, "--topic", source.topic, *choice, "--for", group]
+    return shlex.join(words)
 
 
 def _by_id(ids: Sequence[str]) -> list[str]:
@@ -196,26 +191,14 @@ def problems(status: ConsumerStatus) -> list[ConsumerProblem]:
                     f"{row['source']} was restored, and has forgotten their manifests. Try {location}: `{row['resend']}`; "
                     f"when all else is repaired, `bothends missing dismiss {name}` gives them up"
                 )
-            results.append(
-                ConsumerProblem(
-                    f"{amount(row['missing'], 'event')} {of} {'is' if row['missing'] == 1 else 'are'} {state}, the first "
-                    f"published at {row['missing_since']}{once}",
-                    f"{repair}; `bothends missing list --consumer {name}` names them",
-                    "events_missing",
-                    row["missing_age_s"],
-                    subject,
-                )
-            )
+            counted = f"{amount(row['missing'], 'event')} {of} {'is' if row['missing'] == 1 else 'are'} {state}"
+            what = f"{counted}, the first published at {row['missing_since']}{once}"
+            fix = f"{repair}; `bothends missing list --consumer {name}` names them"
+            results.append(ConsumerProblem(what, fix, "events_missing", row["missing_age_s"], subject))
         if row["manifests_missing"]:
-            results.append(
-                ConsumerProblem(
-                    f"{amount(row['manifests_missing'], 'manifest')} {of} never came, so events may be lost",
-                    f"{location}: `{row['repair']}`",
-                    "manifests_missing",
-                    row["age_s"],
-                    subject,
-                )
-            )
+            what = f"{amount(row['manifests_missing'], 'manifest')} {of} never came, so events may be lost"
+            fix = f"{location}: `{row['repair']}`"
+            results.append(ConsumerProblem(what, fix, "manifests_missing", row["age_s"], subject))
         if row["ended"] or not status["worker_alive"]:
             continue
         otherwise = (
@@ -223,25 +206,13 @@ def problems(status: ConsumerStatus) -> list[ConsumerProblem]:
             f"if no more manifests will come: `bothends missing dismiss {name}`"
         )
         if row["silent_s"] > SILENT_S:
-            results.append(
-                ConsumerProblem(
-                    f"no manifest {of} has come for {row['silent_s'] / 60:.0f} min, so its events may be lost too",
-                    f"see `bothends health` {location}; {otherwise}",
-                    "not_verified",
-                    row["silent_s"],
-                    subject,
-                )
-            )
+            what = f"no manifest {of} has come for {row['silent_s'] / 60:.0f} min, so its events may be lost too"
+            fix = f"see `bothends health` {location}; {otherwise}"
+            results.append(ConsumerProblem(what, fix, "not_verified", row["silent_s"], subject))
         elif row["checked_age_s"] > SILENT_S and min(status["start_ages_s"], default=SILENT_S) >= SILENT_S / 10:
-            results.append(
-                ConsumerProblem(
-                    f"no worker has compared the events {of} for {row['checked_age_s'] / 60:.0f} min",
-                    f"see `not_verified` in a worker's log, and `bothends topics check`; {otherwise}",
-                    "not_verified",
-                    row["checked_age_s"],
-                    subject,
-                )
-            )
+            what = f"no worker has compared the events {of} for {row['checked_age_s'] / 60:.0f} min"
+            fix = f"see `not_verified` in a worker's log, and `bothends topics check`; {otherwise}"
+            results.append(ConsumerProblem(what, fix, "not_verified", row["checked_age_s"], subject))
     return results
 
 

@@ -29,9 +29,8 @@ class VerificationRelayHooks(RelayFeatureHooks):
         if not any(map(is_resent, [row for row in rows if not row[TYPE]])):
             return rows
         self._keeper.flush()
-        return self._pipeline.run(
-            self._later_events.complete_headers(rows, self._pipeline.rows_in_flight(), self._keeper.kept_sources)
-        )
+        in_flight = self._pipeline.rows_in_flight()
+        return self._pipeline.run(self._later_events.complete_headers(rows, in_flight, self._keeper.kept_sources))
 
     def on_confirmed(self, rows: Sequence[Row]) -> None:
         self._keeper.add(rows)

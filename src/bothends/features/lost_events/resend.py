@@ -72,9 +72,8 @@ def resend(
     admin = store.admin
     ask = partial(run, executor=connection)
     name = uuid.uuid4().hex[:16]
-    common = ResentEventHeader(
-        name, 0.0, ask(kept_events.now_s(admin)), None if options.to is None else list(options.to), after=selection.after
-    )
+    to = None if options.to is None else list(options.to)
+    common = ResentEventHeader(name, 0.0, ask(kept_events.now_s(admin)), to, after=selection.after)
     in_transaction(connection, partial(_take_lease, store, name))
     me = None
     try:
@@ -109,16 +108,9 @@ def _take_lanes(store: Store, connection: Connection) -> int:
     """Registers as a relay that has every lane, since only a lane's relay may add held rows. Returns the registration."""
     leases = store.relay.leases
     ask = partial(run, executor=connection)
-    me: int = ask(
-        leases.register(
-            name="resend",
-            pid=os.getpid(),
-            host=socket.gethostname()[:255],
-            lease_s=LEASE_S,
-            former=None,
-            process=this_process(store.dialect.has_server),
-        )
-    )
+    host = socket.gethostname()[:255]
+    own_process = this_process(store.dialect.has_server)
+    me: int = ask(leases.register(name="resend", pid=os.getpid(), host=host, lease_s=LEASE_S, former=None, process=own_process))
     for other, process in ask(leases.others(me)):
         if lives(process, store.dialect.has_server) is False:
             ask(leases.leave(other))

@@ -51,20 +51,18 @@ def find(
     selections: list[tuple[AdminDatabase, SelectedResendEvents]] = []
     try:
         for database, criteria in list(_parse_criteria(console, request)):
-            selections.append(
-                (database, select_events(database.store, partial(run, executor=database.connection), criteria, searched))
-            )
+            selection = select_events(database.store, partial(run, executor=database.connection), criteria, searched)
+            selections.append((database, selection))
         if not (matching := [pair for pair in selections if pair[1].plan.counts() or any(pair[1].manifests.values())]):
             oldest = min((selection.oldest for _, selection in selections if selection.oldest is not None), default=None)
-            raise OperatorTargetNotFound(
-                "no kept event matches; "
-                + (
-                    "none is kept: outbox_keep= holds for events that are published after it was set"
-                    if oldest is None
-                    else f"the oldest was published at {rfc3339(oldest)}: check the topic, times, keys and ids. "
+            if oldest is None:
+                why = "none is kept: outbox_keep= holds for events that are published after it was set"
+            else:
+                why = (
+                    f"the oldest was published at {rfc3339(oldest)}: check the topic, times, keys and ids. "
                     "A restored database has forgotten what it published after its backup"
                 )
-            )
+            raise OperatorTargetNotFound(f"no kept event matches; {why}")
     except BaseException:
         for _, selection in selections:
             selection.close()
@@ -102,22 +100,19 @@ def _parse_criteria(console: AdminSession, request: OperatorResendInput) -> Iter
         )
     for database, source in places:
         now_s = database.ask(kept_events.now_s(database.store.admin))
-        by_message = any(
-            need_source(console.app.settings[service.name]) == "message" for service in services if service.source == source
+        of_source = [service for service in services if service.source == source]
+        by_message = any(need_source(console.app.settings[service.name]) == "message" for service in of_source)
+        criteria = ResendCriteria(
+            source,
+            request.topic and request.topic.strip(),
+            _parse_time(request.since, now_s),
+            _parse_time(request.until, now_s),
+            frozenset(map(parse, request.keys)),
+            frozenset(request.ids),
+            _parse_manifest_numbers(request.manifests),
+            by_message,
         )
-        yield (
-            database,
-            ResendCriteria(
-                source,
-                request.topic and request.topic.strip(),
-                _parse_time(request.since, now_s),
-                _parse_time(request.until, now_s),
-                frozenset(map(parse, request.keys)),
-                frozenset(request.ids),
-                _parse_manifest_numbers(request.manifests),
-                by_message,
-            ),
-        )
+        yield database, criteria
 
 
 def _parse_time(text: str | None, now_s: float) -> float | None:

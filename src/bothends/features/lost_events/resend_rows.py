@@ -51,9 +51,8 @@ def make_copies(
             if (key := (event.topic, event.key)) not in probes:
                 probes[key] = yield from _make_probes(plan, event, place, row, header)
             count = probes[key]
-            yield _make_copy(
-                row, replace(header, overtaken=True) if count is None else replace(header, place=place, probes=count)
-            )
+            header = replace(header, overtaken=True) if count is None else replace(header, place=place, probes=count)
+            yield _make_copy(row, header)
 
 
 def _find_in_page(rows: list[list[Any]], event: PlannedResendEvent) -> tuple[Any, ...] | None:
@@ -66,19 +65,14 @@ def _find_in_page(rows: list[list[Any]], event: PlannedResendEvent) -> tuple[Any
 
 
 def _make_probes(
-    plan: ResendPlan,
-    event: PlannedResendEvent,
-    place: int,
-    row: tuple[Any, ...],
-    header: ResentEventHeader,
+    plan: ResendPlan, event: PlannedResendEvent, place: int, row: tuple[Any, ...], header: ResentEventHeader
 ) -> Generator[OutboxRow, None, int | None]:
     if plan.others(event, OTHERS_MAX) >= OTHERS_MAX:
         return None
     number = 0
     for number, batch in enumerate(_split_for_headers(plan.later(event, place)), 1):
-        yield _make_copy(
-            row, replace(header, after=None, probe=number, later=[id for _, id in batch], places=[at for at, _ in batch])
-        )
+        probe = replace(header, after=None, probe=number, later=[id for _, id in batch], places=[at for at, _ in batch])
+        yield _make_copy(row, probe)
     return number
 
 

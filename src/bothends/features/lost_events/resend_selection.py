@@ -76,9 +76,8 @@ def select_events(
     admin = store.admin
     oldest = run(kept_events.oldest(admin, criteria.source))
     keep = run(kept_events.keeps(admin)).get(criteria.source)
-    selection = SelectedResendEvents(
-        criteria, run(kept_events.newest(admin)), oldest, keep.whole_since if keep is not None and keep.on else math.inf
-    )
+    whole_since = keep.whole_since if keep is not None and keep.on else math.inf
+    selection = SelectedResendEvents(criteria, run(kept_events.newest(admin)), oldest, whole_since)
     try:
         number = criteria.manifests[0][0] if criteria.manifests else None
         first = run(kept_events.first_page(admin, criteria.source, criteria.topic, since=criteria.since, manifest=number))
@@ -123,14 +122,10 @@ def _add_pages(
 
 def _add_manifests(store: Store, run: StepFunctionRunner, selection: SelectedResendEvents) -> None:
     criteria = selection.criteria
-    topics = [
-        topic
-        for topic in run(kept_events.topics(store.admin))
-        if topic.source == criteria.source and criteria.topic in (None, topic.topic)
-    ]
     ranges = {
         topic.topic: run(kept_events.manifests_of(store.admin, topic, since=criteria.since, until=criteria.until))
-        for topic in topics
+        for topic in run(kept_events.topics(store.admin))
+        if topic.source == criteria.source and criteria.topic in (None, topic.topic)
     }
     low, high = ranges.get(criteria.topic or "") or (0, 0)
     for first, last in criteria.manifests:
@@ -140,9 +135,8 @@ def _add_manifests(store: Store, run: StepFunctionRunner, selection: SelectedRes
         return
     for topic, kept_range in ranges.items():
         if kept_range is not None:
-            wanted = [
-                (max(first, kept_range[0]), min(last, kept_range[1])) for first, last in criteria.manifests or [kept_range]
-            ]
+            asked = criteria.manifests or [kept_range]
+            wanted = [(max(first, kept_range[0]), min(last, kept_range[1])) for first, last in asked]
             selection.manifests[topic] = [(first, last) for first, last in wanted if first <= last]
 
 

@@ -67,10 +67,9 @@ class VerificationStatusHooks(StatusHooks):
             "manifests_missing": sum(source["manifests_missing"] for source in sources),
             "verification_stalled": sum(problem.kind == "not_verified" for problem in self.problems(consumer)),
         }
-        if ages_s := [
-            source["age_s"] for source in sources if not source["ended"] or source["missing"] or source["manifests_missing"]
-        ]:
-            values["verified_age_seconds"] = max(ages_s)
+        counted = [source for source in sources if not source["ended"] or source["missing"] or source["manifests_missing"]]
+        if counted:
+            values["verified_age_seconds"] = max(source["age_s"] for source in counted)
         return {(metric, consumer["consumer"]): value for metric, value in values.items()}
 
 

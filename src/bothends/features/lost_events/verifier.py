@@ -160,14 +160,11 @@ class DeliveryVerifier:
         except PublishError as error:  # A consumer does not need the permission to ask for a topic.
             _log.debug("manifests_not_read", consumer=reader.name, error=error)
         group = manifests.group_for(reader.group)
-        has_queue = queues.state(group, topic) is not None or (
-            reader.creates and state() == "ok" and queues.create(group, topic)
-        )
-        if has_queue:
+        if queues.state(group, topic) is not None or (reader.creates and state() == "ok" and queues.create(group, topic)):
             reader.found.add(topic)
-        else:
-            reader.found.discard(topic)
-        return has_queue
+            return True
+        reader.found.discard(topic)
+        return False
 
     def _fetch_topic_state(self, broker: Broker, topic: str, fresh_s: float) -> str:
         """Returns a topic's state at the broker. The answer or the error is cached for ``fresh_s`` seconds, and shared by all

@@ -26,13 +26,7 @@ from bothends.features.outages.unavailability import MessageOutageWait, as_outag
 from bothends.service import Consumer
 from bothends.stores.outages import circuit as rules
 from bothends.stores.outages import outage_rows
-from bothends.stores.outages.circuit import (
-    CircuitBreakerRecord,
-    CircuitState,
-    OutageFailedRun,
-    circuit_name,
-    split_circuit_name,
-)
+from bothends.stores.outages.circuit import CircuitBreakerRecord, CircuitState, OutageFailedRun
 from bothends.stores.outages.outage_rows import CircuitBreakersSnapshot, digest_of
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
@@ -92,9 +86,8 @@ class OutageGate(FailureGate):
         return bool(self._open_names) and not self._open_names.isdisjoint(_name_circuits(self._consumer, delivery))
 
     def set_aside(self, config: ConsumerRuntimeView, deliveries: Sequence[Delivery]) -> Commands[None]:
-        circuits = yield from self._read(
-            config, {name for delivery in deliveries for name in _name_circuits(config.consumer, delivery)}
-        )
+        wanted = {name for delivery in deliveries for name in _name_circuits(config.consumer, delivery)}
+        circuits = yield from self._read(config, wanted)
         for delivery in deliveries:
             names = _name_circuits(config.consumer, delivery)
             delivery.circuits = {name: circuits.by_name[name] for name in names if name in circuits.by_name}
@@ -140,9 +133,8 @@ class OutageGate(FailureGate):
         is_open = _find_open_circuit(delivery)[1] is not None
         delay_s = wait.delay_s(jitter, is_open=is_open) if is_excused else retry.delay_s(delivery.attempts + 1, jitter)
         delay_s = max(delay_s, unavailability.retry_after_s)
-        failed = OutageFailedRun(
-            digest_of(delivery.queue), unavailability.system, unavailability.retry_after_s, is_costly=bool(delivery.unknown)
-        )
+        key = digest_of(delivery.queue)
+        failed = OutageFailedRun(key, unavailability.system, unavailability.retry_after_s, is_costly=bool(delivery.unknown))
         own_circuit, *shared = _name_circuits(config.consumer, delivery)
         yield from _as_bookkeeping(self._store_failure(config, own_circuit, failed, delay_s))
         # The handler's shared circuit counts ``by`` values instead of keys, so that a single tenant cannot open it.
@@ -202,9 +194,8 @@ class OutageGate(FailureGate):
             is_due = circuit.is_due(circuits.now_s)
             capacities |= dict.fromkeys(held, ParkedKeyReleaseQuota(0, _LATER_S if is_due else circuit.next_s - circuits.now_s))
             if is_due and circuit.probe not in leased:
-                capacities[held[0]] = yield from self._find_keys_to_wake(
-                    config, circuits, name, from_both_ends=held[0] == untried
-                )
+                first = held[0]
+                capacities[first] = yield from self._find_keys_to_wake(config, circuits, name, from_both_ends=first == untried)
         return capacities
 
     def _find_keys_to_wake(
@@ -253,7 +244,7 @@ class OutageGate(FailureGate):
         if not (yield from outage_rows.write(config.store.admin, config.number, name, circuit, circuits.versions.get(name))):
             return False
         self._has_circuits = True
-        handler, value = split_circuit_name(name)
+        handler, value = rules.split_circuit_name(name)
         fields = {"consumer": config.prefix + config.consumer.name, "handler": handler, "system": circuit.system}
         fields |= {} if value is None else {"value": value}
         previous_state = circuits.by_name[name].state if name in circuits.by_name else CircuitState.CLOSED
@@ -270,7 +261,7 @@ def _name_circuits(consumer: Consumer, delivery: Delivery) -> Sequence[str]:
     if not delivery.circuit_names:
         assert delivery.handler is not None
         handler = message_name(delivery.message)
-        own_circuit = circuit_name(handler, find_circuit_use(consumer, delivery))
+        own_circuit = rules.circuit_name(handler, find_circuit_use(consumer, delivery))
         is_alone = own_circuit == handler or (delivery.handler.retry or consumer.retry).by is not None
         delivery.circuit_names = (own_circuit,) if is_alone else (own_circuit, handler)
     return delivery.circuit_names

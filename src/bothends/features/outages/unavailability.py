@@ -13,14 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from bothends.core.backoff import Backoff
-from bothends.core.consuming import (
-    FailureDecision,
-    HandlerTimeout,
-    SwallowedError,
-    bounded_delay_s,
-    fingerprint,
-    members_of,
-)
+from bothends.core.consuming import FailureDecision, HandlerTimeout, SwallowedError, bounded_delay_s, fingerprint, members_of
 from bothends.core.error_texts import attribute_of, plain, text_of
 from bothends.core.retry import Retry
 from bothends.errors import HandlerEndedTransaction, NotSent, Permanent, Transient, Unavailable, Undecodable

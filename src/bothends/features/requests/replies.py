@@ -7,16 +7,9 @@ from typing import Any
 
 import msgspec
 
+from bothends.base.codecs import requests
 from bothends.base.codecs.outbox_rows import OutboxRow
-from bothends.base.codecs.requests import (
-    DEADLINE,
-    DISCARDED_LETTER,
-    REPLY_TO,
-    EncodedReply,
-    FailureReply,
-    dead_letter_failure,
-    failure,
-)
+from bothends.base.codecs.requests import DEADLINE, REPLY_TO, EncodedReply, FailureReply, dead_letter_failure, failure
 from bothends.base.events import describe
 from bothends.core.consuming import DeliveryOutcome, InboxMessageState
 from bothends.engine.handling.transactions.consumer_view import ConsumerRuntimeView
@@ -81,9 +74,8 @@ class RequestReplyHook(HandlerTransactionHook):
                 continue
             source = config.consumer.service.source
             allowed = config.consumer.reply_to
-            if (
-                row := reply_row(delivery.name[1], headers, reply, source=source, allowed=allowed, now=config.now())
-            ) is not None:
+            row = reply_row(delivery.name[1], headers, reply, source=source, allowed=allowed, now=config.now())
+            if row is not None:
                 rows.append(row)
         if rows:
             yield from config.outbox.add(rows)
@@ -98,7 +90,7 @@ def _read_stored_reply(config: ConsumerRuntimeView, delivery: Delivery) -> Steps
     if inbox_row.state != InboxMessageState.PROCESSED.value:
         letter = yield from read_failure(admin, config.number, delivery.name)
         if letter is None:
-            return failure("discarded", DISCARDED_LETTER)
+            return failure("discarded", requests.DISCARDED_LETTER)
         return dead_letter_failure(letter.reason, letter.error)
     try:
         return _NO_REPLY if inbox_row.result is None else msgspec.msgpack.decode(inbox_row.result, type=EncodedReply)

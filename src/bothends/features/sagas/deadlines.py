@@ -115,16 +115,15 @@ class SagaDeadlineEmitter:
                 if row.started_s + due_s > until_s + _ROUNDING_S:
                     next_s = min(next_s, due_s)
                     break
-                messages.append(
-                    outbox_row(
-                        SagaDeadlineMessage(name),
-                        self._consumer.service.source,
-                        self._saga.replies,
-                        key=row.key,
-                        derived_id=f"{message_id(row.id, name, 'due')}.{row.age_s:.3f}",
-                        correlation_id=row.record.correlation_id,
-                    )
+                message = outbox_row(
+                    SagaDeadlineMessage(name),
+                    self._consumer.service.source,
+                    self._saga.replies,
+                    key=row.key,
+                    derived_id=f"{message_id(row.id, name, 'due')}.{row.age_s:.3f}",
+                    correlation_id=row.record.correlation_id,
                 )
+                messages.append(message)
             yield from instance_rows.postpone(self._texts, row, next_s)
         if messages:
             yield from self._outbox.add(messages, again=True)

@@ -60,8 +60,5 @@ class SagaEnd(Generic[S]):
 
 def _select(cls: type[M], messages: Iterable[EncodedSagaValue]) -> list[M]:
     declared = describe(cls)
-    return [
-        unpack(message, declared)
-        for message in sorted(messages, key=lambda message: message.body)
-        if message.type == declared.type
-    ]
+    in_order = sorted(messages, key=lambda message: message.body)
+    return [unpack(message, declared) for message in in_order if message.type == declared.type]

@@ -139,11 +139,8 @@ class SagaInstanceAdmin:
             )
         detail = {"step": name, "done": is_done}
         yield from audit(self._admin, actor, "sagas resolve", f"instance {row.id} of {self.name}", detail)
-        return (
-            yield from self._apply(
-                row, IncomingStepReplySignal(steps[name], CARRIED_OUT if is_done else NOT_CARRIED_OUT, is_of_undo)
-            )
-        )
+        signal = IncomingStepReplySignal(steps[name], CARRIED_OUT if is_done else NOT_CARRIED_OUT, is_of_undo)
+        return (yield from self._apply(row, signal))
 
     def _apply(self, row: SagaRow, signal: Signal) -> Steps[str]:
         saga = self.definition

@@ -114,9 +114,8 @@ def search_from_row(saga: SagaDefinition, row: SagaRow, states_max: int = STATES
             received[types[0]] -= 1
         else:
             samples.add(number)
-    search = _SagaStateExplorer(
-        saga, row.key, outcome, states_max, frozenset(name for entry in timeline for name in entry.emitted)
-    )
+    emitted = frozenset(name for entry in timeline for name in entry.emitted)
+    search = _SagaStateExplorer(saga, row.key, outcome, states_max, emitted)
     search.add(VisitedSagaState(SagaSearchNode(instance, frozenset(samples))))
     search.run()
     return outcome
@@ -176,9 +175,8 @@ class _SagaStateExplorer:
             change = advance(self._saga, self._key, node.instance, move.fresh_signal())
             again = advance(self._saga, self._key, node.instance, move.fresh_signal()) if change.handled else change
         except Exception as error:
-            self._report(
-                "raises", f"it raises {type(error).__name__} when {move.text}", VisitedSagaState(node, visit, move), error
-            )
+            failed = VisitedSagaState(node, visit, move)
+            self._report("raises", f"it raises {type(error).__name__} when {move.text}", failed, error)
             return
         self._outcome.handled.update(change.handled)
         if isinstance(move.signal, AbortRequested) and change.instance.stage != "aborted":
@@ -189,9 +187,8 @@ class _SagaStateExplorer:
         if again != change:
             self._report("impure", f"two runs differ when {move.text}", following)
         elif change.lost:
-            self._report(
-                "impure", f"{change.lost[0]} is no field of the state, and is not stored; declare it with a type", following
-            )
+            text = f"{change.lost[0]} is no field of the state, and is not stored; declare it with a type"
+            self._report("impure", text, following)
         elif change.handled and (why := _explain_double_undo(reached)) is not None:
             self._report("undo", why, following)
         elif (missed := self._find_missed_event(following)) is not None:
@@ -220,11 +217,8 @@ class _SagaStateExplorer:
         return f"it expects {instance.phase}, which has come before, or cannot come now"
 
     def _list_coming(self, node: SagaSearchNode) -> set[str]:
-        return {
-            describe(type(move.signal.value)).type
-            for move in self._moves.events(node)
-            if isinstance(move.signal, SagaEventSignal)
-        }
+        signals = (move.signal for move in self._moves.events(node))
+        return {describe(type(signal.value)).type for signal in signals if isinstance(signal, SagaEventSignal)}
 
     def _find_missed_event(self, visit: VisitedSagaState) -> str | None:
         """Returns the type of an expected event that arrived before its ``expect``, left no trace in the state, and cannot

@@ -90,19 +90,13 @@ class SagaTransitionGenerator:
         for step in instance.steps:
             if step.is_awaited:
                 for answer in self._list_answers(step):
-                    yield SagaTransitionTrigger(
-                        f"{step.name} is answered with {type(answer).__qualname__}", IncomingStepReplySignal(step, answer)
-                    )
-                yield SagaTransitionTrigger(f"{step.name} fails, and is a dead letter", IncomingStepReplySignal(step, _FAILURE))
-                yield SagaTransitionTrigger(
-                    f"{step.name} is carried out, and its receiver does not reply", IncomingStepReplySignal(step, CARRIED_OUT)
-                )
+                    yield _reply(step, f"is answered with {type(answer).__qualname__}", answer)
+                yield _reply(step, "fails, and is a dead letter", _FAILURE)
+                yield _reply(step, "is carried out, and its receiver does not reply", CARRIED_OUT)
                 if step.due_s is not None:
                     yield SagaTransitionTrigger(f"{step.name} times out", SagaDeadlineSignal(step.name))
                 if step.due_s is not None and step.undo is not None:
-                    yield SagaTransitionTrigger(
-                        f"{step.name} is withdrawn by its receiver", IncomingStepReplySignal(step, WITHDRAWN)
-                    )
+                    yield _reply(step, "is withdrawn by its receiver", WITHDRAWN)
         for wait in instance.waits:
             if wait.due_s is not None:
                 yield SagaTransitionTrigger(f"the wait for {' or '.join(wait.types)} times out", SagaDeadlineSignal(wait.name))
@@ -111,12 +105,8 @@ class SagaTransitionGenerator:
             yield SagaTransitionTrigger("an operator asks for an abort", AbortRequested())
 
     def events(self, node: SagaSearchNode) -> Iterator[SagaTransitionTrigger]:
-        sent = {
-            None,
-            *self._emitted,
-            *(message.type for message in node.emitted),
-            *(step.command.type for step in node.instance.steps),
-        }
+        emitted = [message.type for message in node.emitted]
+        sent = {None, *self._emitted, *emitted, *(step.command.type for step in node.instance.steps)}
         for number in sorted(node.samples):
             for event in self._events[number] if self._saga.samples[number].after in sent else ():
                 if type(event) in self._saga.handlers:
@@ -126,12 +116,12 @@ class SagaTransitionGenerator:
         unsettled = [step for step in instance.steps if step.is_unsettled]
         step = min(unsettled, key=lambda step: (step.status != "undoing", step.name), default=None)
         if step is not None and step.status == "undoing":
-            yield SagaTransitionTrigger(f"{step.name} is undone", IncomingStepReplySignal(step, CARRIED_OUT, is_of_undo=True))
+            yield _reply(step, "is undone", CARRIED_OUT, is_of_undo=True)
         elif step is not None:
             # Raises if the step is no longer declared, since a worker could then not read its late reply.
             self._saga.step_of(step.command.type)
-            yield SagaTransitionTrigger(f"{step.name} is never carried out", IncomingStepReplySignal(step, NOT_CARRIED_OUT))
-            yield SagaTransitionTrigger(f"{step.name} is carried out after all", IncomingStepReplySignal(step, CARRIED_OUT))
+            yield _reply(step, "is never carried out", NOT_CARRIED_OUT)
+            yield _reply(step, "is carried out after all", CARRIED_OUT)
 
     def _list_answers(self, step: SagaStepRecord) -> list[object]:
         if step.command not in self._answers:
@@ -152,6 +142,10 @@ class SagaTransitionGenerator:
                     answers.append(answer)
             self._answers[step.command] = answers
         return self._answers[step.command]
+
+
+def _reply(step: SagaStepRecord, what: str, value: object, *, is_of_undo: bool = False) -> SagaTransitionTrigger:
+    return SagaTransitionTrigger(f"{step.name} {what}", IncomingStepReplySignal(step, value, is_of_undo))
 
 
 def _build(cls: type[Any], source: object, values: dict[str, object]) -> object:

@@ -16,13 +16,7 @@ from bothends.engine.handling.transactions.delivery import Delivery, needs_run, 
 from bothends.engine.handling.transactions.hooks import AfterTransaction, HandlerTransactionHook
 from bothends.features.requests.replies import EXPIRED, has_deadline
 from bothends.service.requests.reply_rows import is_over
-from bothends.stores.common.begun import (
-    WaitingMessageRunHistory,
-    count_runs,
-    record_withdrawals,
-    select_not_begun,
-    uncount_runs,
-)
+from bothends.stores.common import begun
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
@@ -35,8 +29,8 @@ class WithdrawLateSagaStepsHook(HandlerTransactionHook):
     def skip_needless_runs(self, config: ConsumerRuntimeView, deliveries: Sequence[Delivery]) -> Steps[None]:
         steps = _select_withdrawable(deliveries)
         late = [step for step in steps if is_over(dict(step.record.headers), config.now(), WITHDRAW_AFTER)]
-        not_begun = yield from select_not_begun(config.store, config.number, map(_as_waiting, late))
-        withdrawn = yield from record_withdrawals(config.store, config.number, not_begun)
+        not_begun = yield from begun.select_not_begun(config.store, config.number, map(_as_waiting, late))
+        withdrawn = yield from begun.record_withdrawals(config.store, config.number, not_begun)
         for delivery in late:
             if delivery.name in withdrawn:
                 skip_run(delivery, _WITHDRAWAL)
@@ -45,14 +39,14 @@ class WithdrawLateSagaStepsHook(HandlerTransactionHook):
         """Records a run for each step that could be withdrawn later. A step whose withdrawal is already stored, for example by
         a worker with another copy of it, is withdrawn instead."""
         steps = _select_withdrawable(part)
-        counted = yield from count_runs(config.store, config.number, {step.name for step in steps})
+        counted = yield from begun.count_runs(config.store, config.number, {step.name for step in steps})
         for delivery in steps:
             if delivery.name not in counted:
                 skip_run(delivery, _WITHDRAWAL)
 
         def uncount_runs_without_effect(ended: Sequence[Delivery]) -> Steps[None]:
             if unused := counted - {delivery.name for delivery in ended if delivery.doubtful_runs}:
-                yield from uncount_runs(config.store, config.number, unused)
+                yield from begun.uncount_runs(config.store, config.number, unused)
 
         return uncount_runs_without_effect if counted else None
 
@@ -64,9 +58,9 @@ def _select_withdrawable(deliveries: Sequence[Delivery]) -> list[Delivery]:
     return [step for step in steps if not (step.resent is not None or step.doubtful_runs or _as_waiting(step).has_run)]
 
 
-def _as_waiting(delivery: Delivery) -> WaitingMessageRunHistory:
+def _as_waiting(delivery: Delivery) -> begun.WaitingMessageRunHistory:
     redrives = 0 if delivery.stored is None else delivery.stored.redrives
-    return WaitingMessageRunHistory(delivery.name, delivery.history, delivery.crashes, redrives)
+    return begun.WaitingMessageRunHistory(delivery.name, delivery.history, delivery.crashes, redrives)
 
 
 def _reply_withdrawn(_: object, ctx: Any) -> None:

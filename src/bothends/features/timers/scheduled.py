@@ -18,14 +18,7 @@ from bothends.errors import ConfigError
 from bothends.stores.common import tasks
 from bothends.stores.operations.queries import SCAN_MAX
 from bothends.stores.timers import scheduled_rows
-from bothends.stores.timers.scheduled_rows import (
-    LAST_S,
-    Kind,
-    ScheduledEventContent,
-    ScheduledEventCriteria,
-    ScheduledEventCursor,
-    ScheduledEventRow,
-)
+from bothends.stores.timers.scheduled_rows import LAST_S, Kind, ScheduledEventCriteria, ScheduledEventCursor, ScheduledEventRow
 
 Places = Mapping[AdminDatabase, Sequence[str]]
 """The databases to search, each with the sources whose events to include."""
@@ -146,9 +139,8 @@ def _passed_by(
 
 def _cursor_of(match: ScheduledEventMatch) -> _ScheduledListCursor:
     entry = match.entry
-    return _ScheduledListCursor(
-        entry.due_s, match.database.name, entry.kind, ScheduledEventCursor(entry.seq, entry.source, entry.timer or "")
-    )
+    position = ScheduledEventCursor(entry.seq, entry.source, entry.timer or "")
+    return _ScheduledListCursor(entry.due_s, match.database.name, entry.kind, position)
 
 
 def _decode_cursor(text: str) -> _ScheduledListCursor:
@@ -201,11 +193,10 @@ def _search(where: Places, id: str | None, timer: str | None, due_s: float | Non
         admin = database.store.admin
         entries = [] if timer is None else database.ask(scheduled_rows.with_timer_name(admin, sources, timer))
         if not entries and id is not None:
-            wanted = (
-                ScheduledEventCriteria(sources)
-                if due_s is None
-                else ScheduledEventCriteria(sources, due_s - 0.001, due_s + 0.001)
-            )
+            if due_s is None:
+                wanted = ScheduledEventCriteria(sources)
+            else:
+                wanted = ScheduledEventCriteria(sources, due_s - 0.001, due_s + 0.001)
             entries = database.ask(scheduled_rows.with_id(admin, _KINDS, wanted, id))
         matches += [ScheduledEventMatch(database, entry) for entry in entries]
     return matches
@@ -217,7 +208,7 @@ def version_of(entry: ScheduledEventRow) -> str:
     return f"{entry.due_s:.6f}-{zlib.crc32(repr((entry.id, entry.source, entry.time)).encode()):08x}"
 
 
-def content_of(match: ScheduledEventMatch) -> ScheduledEventContent:
+def content_of(match: ScheduledEventMatch) -> scheduled_rows.ScheduledEventContent:
     """Returns the redacted body and headers of a timer or delayed event. Raises OperatorTargetNotFound if it has gone
     meanwhile."""
     content = match.database.ask(scheduled_rows.content_of(match.database.store.admin, match.entry))

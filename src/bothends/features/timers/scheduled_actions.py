@@ -96,9 +96,8 @@ def cancel_all(database: AdminDatabase, seen: ScheduledEventRow, actor: AuditAct
     outcome = cancel(database, seen, actor)
     if seen.kind == "timer" or not outcome.is_done:
         return outcome
-    while others := database.ask(
-        scheduled_rows.with_id(database.store.admin, ["delayed"], ScheduledEventCriteria([seen.source]), seen.id)
-    ):
+    wanted = ScheduledEventCriteria([seen.source])
+    while others := database.ask(scheduled_rows.with_id(database.store.admin, ["delayed"], wanted, seen.id)):
         if not all(cancel(database, other, actor).is_done for other in others):
             return ScheduledEventActionResult(
                 "too_late", "was scheduled several times. One is cancelled, but it is too late for another"
