@@ -55,7 +55,5 @@ class BrokerReceiptRecorder:
     def _delete_old_receipts(self, new: BrokerPublishReceipt) -> Steps[None]:
         self._next_delete_at = time.monotonic() + _SUPERSEDED_S
         stored = yield from receipts.stored(self._texts)
-        yield from receipts.remove(
-            self._texts,
-            [row for row in stored if row.age_s > (_SUPERSEDED_S if row.receipt.history == new.history else KEPT_S)],
-        )
+        old = [row for row in stored if row.age_s > (_SUPERSEDED_S if row.receipt.history == new.history else KEPT_S)]
+        yield from receipts.remove(self._texts, old)

@@ -277,13 +277,10 @@ class LeasedRelayLoop:
             self._leaving_batches = list(self._pipeline.window)
             self._pipeline.fetcher.remove_lanes(self._leaving_lanes)
         has_probe_in_flight = any(self._leaving_lanes >> row[LANE] & 1 for row in self._retries.rows_in_flight)
+        has_batch_in_flight = any(batch in self._pipeline.window for batch in self._leaving_batches)
         # Give the lanes up only after those batches and probes have finished. Otherwise the new owner would start from an older
         # cursor, and publish the same keys at the same time as this relay.
-        if (
-            self._leaving_lanes
-            and not has_probe_in_flight
-            and not any(batch in self._pipeline.window for batch in self._leaving_batches)
-        ):
+        if self._leaving_lanes and not has_probe_in_flight and not has_batch_in_flight:
             self._give_up_leaving_lanes()
         if now >= self._next_rotation_at:
             self._next_rotation_at = now + _ROTATE_S
@@ -292,16 +289,12 @@ class LeasedRelayLoop:
     def _renew_lease(self, now: float) -> RelayLeaseRenewalResult:
         settings = self._settings
         unavailable = self._pipeline.unavailable_topics
-        detail = (
-            self._breaker.reason
-            if self._breaker.open
-            else (
-                "topics unavailable: "
-                + "; ".join(f"{topic} ({unavailable[topic].reason})" for topic in sorted(unavailable)[:10])
-                if unavailable
-                else ""
-            )
-        )
+        detail = ""
+        if self._breaker.open:
+            detail = self._breaker.reason
+        elif unavailable:
+            reasons = [f"{topic} ({unavailable[topic].reason})" for topic in sorted(unavailable)[:10]]
+            detail = "topics unavailable: " + "; ".join(reasons)
         look_back_s = self._schedule.look_back_s(now)
         survey = self._run(
             self._steps.leases.renew_and_survey(
@@ -423,11 +416,8 @@ class LeasedRelayLoop:
             self._retries.broker_error = error
             return
         if silent_s >= self._settings.silence_s:
-            pipeline.failure = PublishError(
-                f"the publisher reported nothing for {silent_s:.0f} s, but the broker answers",
-                blame=Blame.BROKER,
-                reason="silent",
-            )
+            text = f"the publisher reported nothing for {silent_s:.0f} s, but the broker answers"
+            pipeline.failure = PublishError(text, blame=Blame.BROKER, reason="silent")
             return
         waiting = next((batch.rows for batch in pipeline.window if not batch.done), [])
         if topic_error := self._check_topics(list(dict.fromkeys(row[TOPIC] for row in waiting))[:_SILENCE_TOPICS_MAX]):

@@ -38,9 +38,8 @@ class OutboxPageFetcher:
 
     def add_lanes(self, cursors: dict[int, OutboxCursor]) -> None:
         self.caught_up = False
-        self.streams = merge(
-            [*self.streams, *(OutboxLaneGroupCursor(1 << lane, c.hwm, c.snapshot) for lane, c in cursors.items())]
-        )
+        added = [OutboxLaneGroupCursor(1 << lane, c.hwm, c.snapshot) for lane, c in cursors.items()]
+        self.streams = merge([*self.streams, *added])
 
     def remove_lanes(self, lanes: int) -> None:
         self.streams = merge([s._replace(lanes=s.lanes & ~lanes) for s in self.streams])

@@ -225,12 +225,8 @@ class PublishPipeline:
                 batch.known_seqs.append(row[SEQ])
                 batch.known_confirmed_count += self._known_outcomes[row[SEQ]]
             elif row[FLAG] == UNREADABLE:
-                batch.hold(
-                    row,
-                    "passed",
-                    reason="unreadable",
-                    error="a message in the log with the prefix of bothends, but not an event",
-                )
+                error = "a message in the log with the prefix of bothends, but not an event"
+                batch.hold(row, "passed", reason="unreadable", error=error)
             elif row[FLAG] == TOO_LARGE:
                 batch.hold_as_dead(row, self.policies.for_row(row), "too_large", str(too_large_error()))
             elif row[FLAG] == DELAYED:
@@ -407,9 +403,8 @@ class PublishPipeline:
             # committed late has no segments.
             done = [RelayCheckpoint(*cursor, 0) for cursor in batch.segments]
             if done:
-                done[-1] = done[-1]._replace(
-                    published=len(batch.rows) + batch.known_confirmed_count, pages=(batch.fetched_rows,)
-                )
+                published = len(batch.rows) + batch.known_confirmed_count
+                done[-1] = done[-1]._replace(published=published, pages=(batch.fetched_rows,))
             segments += done
         holds = [hold for batch in ready for hold in batch.holds]
         delays = [seq for batch in ready for seq in batch.delayed_seqs]
@@ -423,11 +418,8 @@ class PublishPipeline:
         delays = [seq for batch in ready for seq in batch.delayed_seqs]
         if holds or delays:
             rows = {row[SEQ]: row for batch in ready for row in batch.fetched_rows}
-            self.run_fenced(
-                self.steps.log(messages=False).keep(
-                    self.me, [(hold, rows[hold.seq]) for hold in holds], [rows[seq] for seq in delays]
-                )
-            )
+            held = [(hold, rows[hold.seq]) for hold in holds]
+            self.run_fenced(self.steps.log(messages=False).keep(self.me, held, [rows[seq] for seq in delays]))
         for batch in ready:
             self.log_published_count += len(batch.rows) + batch.known_confirmed_count
             if batch.log_page is not None:

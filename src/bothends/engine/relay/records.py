@@ -318,9 +318,8 @@ class SchemaIdPublisher:
         return record._replace(value=id.to_bytes(len(NO_ID)) + record.value[len(NO_ID) :], headers=record.headers[:-2])
 
     def poll(self, timeout_s: float) -> list[BatchReport]:
-        return self._add_unsent_failures(
-            self._inner.poll(0.0 if self._unsent_failures and not self._inner.pending() else timeout_s)
-        )
+        wait_s = 0.0 if self._unsent_failures and not self._inner.pending() else timeout_s
+        return self._add_unsent_failures(self._inner.poll(wait_s))
 
     def _add_unsent_failures(self, reports: list[BatchReport]) -> list[BatchReport]:
         if not self._unsent_failures:

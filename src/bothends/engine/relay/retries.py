@@ -198,12 +198,8 @@ class HeldEventPublisher:
         expects_work = self.may_have_work or self._pipeline.blocked_keys.lanes
         if (now >= self._next_survey_at and expects_work) or self._pipeline.has_new_delayed_rows:
             self._survey_waiting_rows(now)
-        if (
-            not self._pipeline.blocked_keys.lanes
-            and not self._unavailable_topics
-            and not self._recovered_topics
-            and not self._has_due_delayed_rows
-        ):
+        waiting_topics = self._unavailable_topics or self._recovered_topics
+        if not (self._pipeline.blocked_keys.lanes or waiting_topics or self._has_due_delayed_rows):
             return
         if self._event_probe.row is None and self._rows_to_send_alone:
             self._retry_row_alone(self._rows_to_send_alone.popleft())
@@ -243,9 +239,8 @@ class HeldEventPublisher:
         due_in_s = work.delayed_in_s
         self._has_due_delayed_rows = due_in_s is not None and due_in_s <= 0
         self.may_have_work = work.requests or (due_in_s is not None and due_in_s < self._pipeline.settings.lease_s)
-        self._next_survey_at = now + min(
-            _SURVEY_INTERVAL_S, max(0.001, due_in_s) if due_in_s is not None else _SURVEY_INTERVAL_S
-        )
+        wait_s = _SURVEY_INTERVAL_S if due_in_s is None else max(0.001, due_in_s)
+        self._next_survey_at = now + min(_SURVEY_INTERVAL_S, wait_s)
         self._pipeline.blocked_keys.clear_cache()
 
     def _apply_operator_requests(self) -> None:
@@ -283,17 +278,11 @@ class HeldEventPublisher:
             dead = error.reason in PERMANENT_REASONS or policy.exhausted(attempts)
             delay_s = None if dead else policy.delay_s(attempts, random.random())
             passed = dead and policy.then == "pass"
-            self._pipeline.run_fenced(
-                self._held.retry(
-                    self._me,
-                    row[SEQ],
-                    attempts=attempts,
-                    delay_s=delay_s,
-                    passed=passed,
-                    reason=error.reason,
-                    error=uncut(str(error)),
-                )
+            text = uncut(str(error))
+            steps = self._held.retry(
+                self._me, row[SEQ], attempts=attempts, delay_s=delay_s, passed=passed, reason=error.reason, error=text
             )
+            self._pipeline.run_fenced(steps)
             self._observe(PublishRejectedNotice(row[TOPIC], error.reason, attempts))
             if dead:
                 self._observe(OutboxEventDeadLettered(row[TOPIC], error.reason, not passed and row[KEY] is not None))

@@ -53,9 +53,8 @@ class TracedPublisher:
 
     def _fail_open_spans(self) -> None:
         error = PublishError("the broker has not answered, so the event is sent again", blame=Blame.BROKER, reason="abandoned")
-        self._end_reported_spans(
-            [BatchReport(batch, dict.fromkeys(range(len(spans)), error)) for batch, spans in self._open_spans.items()]
-        )
+        failed = [BatchReport(batch, dict.fromkeys(range(len(spans)), error)) for batch, spans in self._open_spans.items()]
+        self._end_reported_spans(failed)
 
     def _end_reported_spans(self, reports: list[BatchReport]) -> list[BatchReport]:
         for batch, failures in reports:

@@ -38,9 +38,8 @@ class AuditActor:
 
 def audit(admin: AdminSteps, actor: AuditActor, verb: str, target: str, detail: Mapping[str, Any]) -> Steps[None]:
     """Writes the audit row for an operator command. Call it in the transaction that makes the change."""
-    yield from audit_log.add(
-        admin, by=actor.by, reason=actor.reason, verb=verb, target=target[:TEXT_MAX], detail=json.dumps(detail)[:16_000]
-    )
+    encoded = json.dumps(detail)[:16_000]
+    yield from audit_log.add(admin, by=actor.by, reason=actor.reason, verb=verb, target=target[:TEXT_MAX], detail=encoded)
 
 
 def consumer_row(admin: AdminSteps, name: str) -> Steps[StoredConsumer]:

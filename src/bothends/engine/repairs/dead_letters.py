@@ -101,13 +101,8 @@ def edit(admin: AdminSteps, letter_id: int, body: bytes | None, actor: AuditActo
         return False
     new_hash = content_hash(body)
     yield from dead_letter_rows.replace_body(admin, letter_id, body, new_hash)
-    yield from audit(
-        admin,
-        actor,
-        "dead edit",
-        f"dead letter {letter_id}",
-        {"message_id": letter.message_id, "hash": hex_of(old_hash), "edited_hash": new_hash.hex()},
-    )
+    detail = {"message_id": letter.message_id, "hash": hex_of(old_hash), "edited_hash": new_hash.hex()}
+    yield from audit(admin, actor, "dead edit", f"dead letter {letter_id}", detail)
     return True
 
 
@@ -125,13 +120,8 @@ def discard(admin: AdminSteps, letter_id: int, actor: AuditActor) -> Steps[bool]
         yield from inbox_rows.mark_discarded(admin, letter.inbox)
     released = yield from release_held_key(admin, letter)
     yield from dead_letter_rows.mark_discarded(admin, letter_id)
-    yield from audit(
-        admin,
-        actor,
-        "dead discard",
-        f"dead letter {letter_id}",
-        {"consumer": letter.consumer, "message_id": letter.message_id, "key_released": released},
-    )
+    detail = {"consumer": letter.consumer, "message_id": letter.message_id, "key_released": released}
+    yield from audit(admin, actor, "dead discard", f"dead letter {letter_id}", detail)
     return True
 
 

@@ -103,24 +103,15 @@ def redrive(
         # A redriven dead letter is closed only when its parked message ends, and none is parked here, so close it now. A
         # message that is already waiting has its own dead letter, or gets one if it fails.
         yield from dead_letter_rows.close(admin, letter_id, "done" if outcome == "already_done" else "discarded")
-        detail = {"consumer": letter.consumer, "message_id": letter.message_id, "outcome": outcome}
+        detail: dict[str, object] = {"consumer": letter.consumer, "message_id": letter.message_id, "outcome": outcome}
         if outcome == "already_waiting":
             yield from audit(admin, actor, "dead discard", f"dead letter {letter_id}", detail)
         return outcome
     yield from _park(admin, letter)
     yield from dead_letter_rows.mark_redriven(admin, letter_id)
-    yield from audit(
-        admin,
-        actor,
-        "dead redrive",
-        f"dead letter {letter_id}",
-        {
-            "consumer": letter.consumer,
-            "message_id": letter.message_id,
-            "redrives": letter.redrives + 1,
-            "effects": {name: d.verdict for name, d in (decisions or {}).items()},
-        },
-    )
+    effects = {name: d.verdict for name, d in (decisions or {}).items()}
+    detail = {"consumer": letter.consumer, "message_id": letter.message_id, "redrives": letter.redrives + 1, "effects": effects}
+    yield from audit(admin, actor, "dead redrive", f"dead letter {letter_id}", detail)
     return "redriven"
 
 
@@ -158,14 +149,8 @@ def _accepts_decision(effect: inbox_rows.ExternalCallState, verdict: UnknownEffe
 def _decide(admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, UnknownEffectDecision]) -> Steps[None]:
     for name, verdict in decisions.items():
         # With "repeat", the operator overrides the handler's own if_unknown=, which would hold the key again.
-        yield from inbox_rows.decide(
-            admin,
-            letter.inbox,
-            name,
-            state="completed" if verdict.verdict == "done" else "not_sent",
-            verdict=verdict.verdict,
-            result=verdict.result,
-        )
+        state = "completed" if verdict.verdict == "done" else "not_sent"
+        yield from inbox_rows.decide(admin, letter.inbox, name, state=state, verdict=verdict.verdict, result=verdict.result)
 
 
 def _reopen_inbox_row(admin: AdminSteps, letter: DeadLetter) -> Steps[Outcome]:
@@ -218,10 +203,7 @@ def sort(
 
 
 def sorting(
-    admin: AdminSteps,
-    broker_of: Callable[[str], Broker | None],
-    letters: Sequence[DeadLetter],
-    read_max: int,
+    admin: AdminSteps, broker_of: Callable[[str], Broker | None], letters: Sequence[DeadLetter], read_max: int
 ) -> Steps[RedriveOrderingResult]:
     """Splits dead letters into those that are ready to redrive and those that later messages of their key have overtaken.
     ``broker_of`` returns a consumer's broker; if it returns None, each dead letter whose key is not held counts as unsure."""

@@ -77,13 +77,8 @@ def start(
     total = yield from redrive_job_rows.add_letters(admin, number, selection, max(0, min(most, JOB_MAX)))
     consumers = [wanted.consumer] if wanted.consumer else (yield from redrive_job_rows.consumers_of(admin, number))
     yield from redrive_job_rows.begin(admin, number, total, consumers)
-    yield from audit(
-        admin,
-        actor,
-        "dead redrive",
-        f"redrive job {number}",
-        {"consumers": consumers, "total": total, "rate": rate, "stop_after_failures": stop_after_failures},
-    )
+    detail = {"consumers": consumers, "total": total, "rate": rate, "stop_after_failures": stop_after_failures}
+    yield from audit(admin, actor, "dead redrive", f"redrive job {number}", detail)
     return number
 
 

@@ -146,9 +146,8 @@ class AbandonedThreadWatcher:
             effect = "this process is replaced" if retires else waits
             # Log on another thread. A log handler may block, for example to send mail, and the clock thread must not.
             with self._host.lock:
-                self._host.threads.submit(
-                    partial(self._log_too_many, abandoned, effect), lambda _: self._log_too_many(abandoned, effect)
-                )
+                log = partial(self._log_too_many, abandoned, effect)
+                self._host.threads.submit(log, lambda _: log())
         else:
             _log.info("stuck_handlers_ended", consumer=self._shared.group)
 

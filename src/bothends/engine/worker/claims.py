@@ -68,9 +68,8 @@ class OtherWorkersClaims:
             if assignment is not None:
                 in_flight.mark_checked(assignment)
         ended = time.monotonic()
-        self._next_read_at = ended + (
-            _READ_EVERY_S if assignment is not None else max(_READ_EVERY_S, _READ_SHARE * (ended - began))
-        )
+        pause_s = _READ_EVERY_S if assignment is not None else max(_READ_EVERY_S, _READ_SHARE * (ended - began))
+        self._next_read_at = ended + pause_s
         return assignment is not None
 
     def _select_claims(self, runs: Sequence[UnfinishedHandlerRun]) -> list[UnfinishedHandlerRun]:

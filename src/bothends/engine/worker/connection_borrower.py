@@ -144,14 +144,11 @@ class ConnectionBorrower:
     def opened(self, opened: LendableConnection) -> Steps[None]:
         assert self._loan is not None
         # The clients of a pooler are no connections of the server.
-        limit = (
-            DatabaseConnectionLimits()
-            if is_pooled(opened.connection)
-            else (yield from self._shared.config.store.connection_limit())
-        )
-        self._lender.note_opened(
-            self._loan, PooledConnection(opened, self._permit.session, self._permit.server, self._loop), limit.least
-        )
+        limit = DatabaseConnectionLimits()
+        if not is_pooled(opened.connection):
+            limit = yield from self._shared.config.store.connection_limit()
+        pooled = PooledConnection(opened, self._permit.session, self._permit.server, self._loop)
+        self._lender.note_opened(self._loan, pooled, limit.least)
 
     def refused(self, error: StoreUnavailable) -> bool:
         assert self._loan is not None

@@ -230,9 +230,8 @@ class KeyOrderDispatcher:
             rank = self._queue.__getitem__
             end = bisect(self._candidates, max(map(rank, chain(returning, done))), key=rank)
             gone = set(done)
-            self._candidates[:end] = sorted(
-                [item for item in chain(self._candidates[:end], returning) if item not in gone], key=rank
-            )
+            kept = [item for item in chain(self._candidates[:end], returning) if item not in gone]
+            self._candidates[:end] = sorted(kept, key=rank)
 
     def _rotate_partitions(self, now_s: float) -> None:
         """Moves the partition at the front of the queue behind the others once it has run for ``_TURN_S``. A poll may bring

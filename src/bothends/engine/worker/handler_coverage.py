@@ -191,12 +191,8 @@ class HandlerActivePeriodRecorder:
         goes_on = self._had_handler_until_now(coverage, topic, type_, handled_types)
         if goes_on and stretch is None:
             after = max(ignored, coverage.start(topic).at if self._on_queues else NEVER)
-            return HandlerCoveragePeriod(
-                function,
-                now_s,
-                after=after,
-                taken_over=(yield from self._inherited_handlers.handled_elsewhere_until(type_, now_s, is_new=False)),
-            )
+            taken_over = yield from self._inherited_handlers.handled_elsewhere_until(type_, now_s, is_new=False)
+            return HandlerCoveragePeriod(function, now_s, after=after, taken_over=taken_over)
         if stretch is None or not goes_on:
             stretch = self._begin_period(topic, now_s, ignored, stretch)
         if stretch.function != function:

@@ -182,9 +182,7 @@ class BackgroundConnectionPool:
                         if not self._is_opening:
                             self._is_opening = True
                             return None
-                    elif (
-                        shared := next((candidate for candidate in self._connections if candidate.borrower is None), None)
-                    ) is not None:
+                    elif (shared := next((other for other in self._connections if other.borrower is None), None)) is not None:
                         self._lend_connection(shared, borrower, now_s)
                         return shared
                 if not borrower.may_wait(waited_s):
@@ -230,9 +228,8 @@ class BackgroundConnectionPool:
         return not self._connections or (stuck and self._failure is None and len(self._connections) < self.max_connections)
 
     def _count_wanted_connections(self, lent: int) -> int:
-        return min(
-            self.max_connections, lent + 1 + any(borrower.rank is ConnectionPriority.HEARTBEAT for borrower in self._borrowers)
-        )
+        has_heartbeat = any(borrower.rank is ConnectionPriority.HEARTBEAT for borrower in self._borrowers)
+        return min(self.max_connections, lent + 1 + has_heartbeat)
 
     def _list_lent_except_to_heartbeat(self) -> list[_BackgroundPoolConnection]:
         return [
@@ -274,11 +271,8 @@ class BackgroundConnectionPool:
         thread can get no other connection. Called on the borrower's thread."""
         assert shared.borrower is not None
         shared.borrower.while_waiting()
-        if (
-            shared.borrower.rank is not ConnectionPriority.HEARTBEAT
-            and not shared.cancelled
-            and silent_s >= (self.lease_s or math.inf) / 4
-        ):
+        may_cancel = shared.borrower.rank is not ConnectionPriority.HEARTBEAT and not shared.cancelled
+        if may_cancel and silent_s >= (self.lease_s or math.inf) / 4:
             with self._lock:
                 is_full = self._failure is not None or len(self._connections) >= self.max_connections
                 all_lent = all(other.borrower is not None for other in self._connections)

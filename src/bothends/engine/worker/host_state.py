@@ -57,11 +57,9 @@ class SharedWorkerResources:
     def connect(self, *, name: str = "bothends") -> Connection:
         """A replacement for ``Store.connect``. With a database server the connection is shared, so no state may be kept in its
         session."""
-        return (
-            self.connections.borrower(ConnectionPriority.PATIENT)
-            if self.store.dialect.has_server
-            else self.store.connect(name=name)
-        )
+        if not self.store.dialect.has_server:
+            return self.store.connect(name=name)
+        return self.connections.borrower(ConnectionPriority.PATIENT)
 
     def connect_briefly(self, *, name: str = "bothends") -> Connection:
         """Like ``connect``, but for a few quick statements, which then do not wait behind a slow user of ``connect``."""

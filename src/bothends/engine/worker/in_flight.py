@@ -287,9 +287,8 @@ class InFlightTracker:
         for band, (topic, waiting_in_band) in enumerate(zip(self._bands.topics, self._bands.waiting_by_band(), strict=True)):
             waiting += waiting_in_band
             wanted = idle + ahead - waiting if waiting <= ahead // 2 else 0
-            limits[topic] = max(
-                min(most, max(wanted, idle - self._bands.count_ready_keys(idle, band + 1))), 0 if waiting_in_band else 1
-            )
+            without_work = idle - self._bands.count_ready_keys(idle, band + 1)
+            limits[topic] = max(min(most, max(wanted, without_work)), 0 if waiting_in_band else 1)
         return limits
 
     def find_oldest_band_record(self) -> Record | None:
@@ -420,11 +419,8 @@ class InFlightTracker:
         """Returns the index of the slot that should get the next work item, or None if no work may start now."""
         # After a new assignment nothing starts until the other workers' start markers have been read. Otherwise a crash suspect
         # could run without isolation, or a message that still runs elsewhere could run twice.
-        if (
-            self.phase is not WorkerPhase.RUNNING
-            or self._checked_assignment != self._assignment
-            or self._stuck_reason is not None
-        ):
+        is_checked = self._checked_assignment == self._assignment
+        if self.phase is not WorkerPhase.RUNNING or not is_checked or self._stuck_reason is not None:
             return None
         index = self._choose_free_slot() if self._has_waiting_work() else None
         return index if index is not None and self._dispatcher.has_ready() else None

@@ -70,11 +70,8 @@ class ConsumerGroupBusyNotifier:
             if has_long_runs or membership.answer.wanting:
                 self._busy_until_s = now_s + _RECORDS_ARRIVE_S
             if has_long_runs:
-                self._load = (
-                    GroupMemberLoad.BLOCKED
-                    if self._load is GroupMemberLoad.BLOCKED or in_flight.has_ready_work()
-                    else GroupMemberLoad.BUSY
-                )
+                is_blocked = self._load is GroupMemberLoad.BLOCKED or in_flight.has_ready_work()
+                self._load = GroupMemberLoad.BLOCKED if is_blocked else GroupMemberLoad.BUSY
             elif self._load is not GroupMemberLoad.FREE:
                 is_free = now_s >= self._busy_until_s and in_flight.has_free_slot() and not in_flight.has_ready_work()
                 self._load = GroupMemberLoad.FREE if is_free else GroupMemberLoad.BUSY

@@ -287,9 +287,8 @@ class ConsumerMaintenance:
         if (waited_s := shared.host.lender.longest_wait_s(shared.group)) is not None:
             self._execute_in_transaction(self._connection_waits.report_if_long(waited_s))
         if shared.deadlocks.is_frequent():
-            self._execute_in_transaction(
-                shared.deadlocks.report(config.store.admin, shared.group, config.consumer.subtype_deadlock_fix)
-            )
+            report = shared.deadlocks.report(config.store.admin, shared.group, config.consumer.subtype_deadlock_fix)
+            self._execute_in_transaction(report)
         if now >= self._retry_too_new_at:
             self._retry_too_new_events()
         if self._must_read_circuits:
@@ -341,10 +340,8 @@ class ConsumerMaintenance:
         lasts_s = self.stall_detector.note_duty_failed(error) if store.dialect.many_writers and not self._is_cut_off else 0.0
         is_locked = store.dialect.many_writers and fault_of(error) is DatabaseErrorKind.CONTENTION
         if not is_locked or lasts_s >= _LOCKED_S:
-            self._report_failure(
-                error,
-                None if self._is_cut_off else schema.schema_mismatch_error(store, error, self.shared.host.connect_briefly),
-            )
+            misfit = None if self._is_cut_off else schema.schema_mismatch_error(store, error, self.shared.host.connect_briefly)
+            self._report_failure(error, misfit)
         return _LOCKED_REST_S if is_locked and lasts_s else min(_OUTAGE_S, self._config.lease_s / 8)
 
     def _report_failure(self, error: Exception, misfit: ConfigError | None) -> None:
@@ -463,9 +460,8 @@ class ConsumerMaintenance:
             return
         if planner is not None and must_plan:
             planner.plan(self._connection, again_s=_IDLE_S)
-        due = self._execute_without_transaction(
-            self._inbox.lease_due(self.number, config.worker, lease_s=config.lease_s, most=capacity, claim_s=config.claim_s)
-        )
+        steps = self._inbox.lease_due(self.number, config.worker, lease_s=config.lease_s, most=capacity, claim_s=config.claim_s)
+        due = self._execute_without_transaction(steps)
         self._has_retry_work = self._has_retry_work or bool(due)
         with self._in_flight_lock as in_flight:
             for lease in due:

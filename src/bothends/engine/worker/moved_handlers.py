@@ -58,12 +58,7 @@ def check_moves(
 
 
 def _seconds_since_handled_by_other(
-    admin: AdminSteps,
-    consumer: Consumer,
-    prefix: str,
-    handler: Handler,
-    other: StoredConsumer,
-    topic: str,
+    admin: AdminSteps, consumer: Consumer, prefix: str, handler: Handler, other: StoredConsumer, topic: str
 ) -> Steps[float | None]:
     """Returns the seconds since ``other`` had a message for this handler (inf: unknown), or None if it never had one.
 

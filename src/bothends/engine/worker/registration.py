@@ -48,11 +48,7 @@ _log = logs.get("worker")
 
 
 def find_consumer_row(
-    consumer: Consumer,
-    prefix: str,
-    database: str,
-    recorded: Sequence[StoredConsumer],
-    services: Collection[str] | None = None,
+    consumer: Consumer, prefix: str, database: str, recorded: Sequence[StoredConsumer], services: Collection[str] | None = None
 ) -> StoredConsumer | None:
     """Returns the row that the consumer continues, found by its name or a former one; None if the consumer is new. In a
     copy of the database the prefix may differ: the copy then has a consumer group of its own, and an inbox that knows
@@ -206,20 +202,18 @@ def register(
         connection.begin()
         run(store.admin.give_way(_LOCK_S, _FROZEN_S), connection)
         run(store.markers.lock_consumer(consumer.name), connection)
-        row = run(
-            inbox.register(
-                name=name,
-                service=consumer.service.name,
-                owner=consumer.owner or "",
-                start_at=start,
-                topics=consumer.topics,
-                former=consumer.former_names(prefix, own=True),
-                database=database.id,
-                adopt=adopt,
-                find=find,
-            ),
-            connection,
+        registering = inbox.register(
+            name=name,
+            service=consumer.service.name,
+            owner=consumer.owner or "",
+            start_at=start,
+            topics=consumer.topics,
+            former=consumer.former_names(prefix, own=True),
+            database=database.id,
+            adopt=adopt,
+            find=find,
         )
+        row = run(registering, connection)
         _record_declaration(consumer, store, connection, row, periods)
         connection.commit()
         if row.processed and consumer.topics and (keep_s := _read_inbox_keep_s(consumer, broker)) is not None:

@@ -77,7 +77,9 @@ class ReleaseConnectionAndSleep(NamedTuple):
     seconds: float = 0.0
 
 
-Waits: TypeAlias = "Generator[Commands[None] | ReleaseConnectionAndSleep, None, T]"
+_Processor: TypeAlias = FetchedBatchProcessor | ParkedKeyRetrier
+SlotRequest: TypeAlias = "Commands[None] | ReleaseConnectionAndSleep"
+Waits: TypeAlias = "Generator[SlotRequest, None, T]"
 """A generator that yields commands for the slot's runner, and waits. An error of the runner is thrown into it."""
 
 
@@ -163,7 +165,7 @@ class HandlerSlot:
 
     # Waiting
 
-    def execute_or_wait(self, wanted: Commands[None] | ReleaseConnectionAndSleep) -> None:
+    def execute_or_wait(self, wanted: SlotRequest) -> None:
         """Executes the commands, or the wait, that the slot has yielded. For synchronous handlers."""
         if isinstance(wanted, ReleaseConnectionAndSleep):
             self._end_spare_loan()
@@ -216,9 +218,8 @@ class HandlerSlot:
         duplicates: set[Name] = set()
 
         def ask() -> Commands[None]:
-            duplicates.update(
-                (yield from self._config.store.inbox.known(self._config.number, [envelope.name for envelope in envelopes]))
-            )
+            names = [envelope.name for envelope in envelopes]
+            duplicates.update((yield from self._config.store.inbox.known(self._config.number, names)))
 
         yield from self._execute_ignoring_errors(ask())
         # Decoding the events comes next and runs user code. Return the connection, and leave the event loop if on one.
@@ -247,9 +248,7 @@ class HandlerSlot:
 
     # Executing it
 
-    def _execute_with_retries(
-        self, work: HandlerWorkItem, transaction: FetchedBatchProcessor | ParkedKeyRetrier
-    ) -> Waits[None]:
+    def _execute_with_retries(self, work: HandlerWorkItem, transaction: _Processor) -> Waits[None]:
         """Executes a work item to its end, and tries again after database outages. Stops early if the work item may no longer
         commit."""
         began_s = time.monotonic()
@@ -287,9 +286,8 @@ class HandlerSlot:
                 # Do not report an outage the first time that a run loses its connection. If only that connection was lost, the
                 # next try succeeds.
                 if not (in_a_run and failures == 1 and isinstance(error, StoreUnavailable)):
-                    self._report_stall(
-                        error, WorkStall(began_s, _describe_without_message_data(error)), work, first=failures == 1
-                    )
+                    stall = WorkStall(began_s, _describe_without_message_data(error))
+                    self._report_stall(error, stall, work, first=failures == 1)
                 if self._may_retry():
                     yield ReleaseConnectionAndSleep(_DATABASE_AGAIN.after(failures))
                 # Ask again, because the worker may have stopped or lost the partition during the wait.
@@ -298,7 +296,7 @@ class HandlerSlot:
         transaction.discarded_runs.given_back(lambda: self.permit.refusal() or released)
         yield from self._report(work, transaction, began_s)
 
-    def _execute_unless_suspect_runs(self, transaction: FetchedBatchProcessor | ParkedKeyRetrier) -> Waits[None]:
+    def _execute_unless_suspect_runs(self, transaction: _Processor) -> Waits[None]:
         """Executes the transaction's commands, after waiting until no crash suspect is running exclusively."""
         try:
             while not self.permit.isolation.begin_shared_run(self.permit, self.wake):
@@ -335,9 +333,7 @@ class HandlerSlot:
 
     # Ending it
 
-    def _report(
-        self, work: HandlerWorkItem, transaction: FetchedBatchProcessor | ParkedKeyRetrier, began_s: float
-    ) -> Waits[None]:
+    def _report(self, work: HandlerWorkItem, transaction: _Processor, began_s: float) -> Waits[None]:
         deliveries = transaction.deliveries if isinstance(transaction, FetchedBatchProcessor) else transaction.done
         outcomes = [delivery.outcome for delivery in deliveries]
         counts = Counter({outcome.value: outcomes.count(outcome) for outcome in set(outcomes) if outcome is not None})

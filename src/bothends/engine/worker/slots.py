@@ -111,9 +111,8 @@ class HandlerRunScheduler:
         except Exception as error:
             self._shared.fail(error)
         if self._running:
-            self._host.clock_thread.check_by(
-                min((now_s := time.monotonic()) + _CHECK_EVERY_S, in_flight.slow_check_at_s(now_s))
-            )
+            now_s = time.monotonic()
+            self._host.clock_thread.check_by(min(now_s + _CHECK_EVERY_S, in_flight.slow_check_at_s(now_s)))
         elif in_flight.phase is not WorkerPhase.RUNNING:
             self.have_ended.set()
         if in_flight.needs_poll:
@@ -165,10 +164,9 @@ class HandlerRunScheduler:
             self._host.lock.afterwards.append(old.abandon)
             slot = self._slots[index] = HandlerSlot(self._shared, index)
             steps = slot.take_over_timed_out_work(timed_out, thread)
-            is_halt = self._in_flight.phase is WorkerPhase.HALTED
-            self._start(
-                slot, steps if is_halt else self._log_timeout_before(steps, timed_out, len(self.abandoned_threads.by_slot))
-            )
+            if self._in_flight.phase is not WorkerPhase.HALTED:
+                steps = self._log_timeout_before(steps, timed_out, len(self.abandoned_threads.by_slot))
+            self._start(slot, steps)
 
     # Without the lock
 
@@ -210,9 +208,8 @@ class HandlerRunScheduler:
                 self._take_over(in_flight.time_out(now_s := time.monotonic(), deadline.left_s))
                 if self._tasks is not None:
                     self._tasks.cancel_those_that_cannot_commit(self._running, in_flight)
-                self._host.clock_thread.check_by(
-                    min(now_s + _CHECK_EVERY_S, in_flight.slow_check_at_s(now_s), in_flight.next_deadline_s())
-                )
+                check_at_s = min(now_s + _CHECK_EVERY_S, in_flight.slow_check_at_s(now_s), in_flight.next_deadline_s())
+                self._host.clock_thread.check_by(check_at_s)
             if abandoned.by_slot or abandoned.problem:
                 abandoned.check()
         except Exception as error:
@@ -222,7 +219,6 @@ class HandlerRunScheduler:
         """Logs a handler's timeout, and then continues with ``steps``. This happens on the new thread, because a log handler
         may block, and the clock thread serves all consumers."""
         timeout_s = self._shared.config.timeout_of(late.culprits[0].handler)
-        _log.error(
-            "handler_abandoned", **log_fields(self._shared.group, late.culprits), timeout_s=timeout_s, abandoned=abandoned
-        )
+        fields = log_fields(self._shared.group, late.culprits)
+        _log.error("handler_abandoned", **fields, timeout_s=timeout_s, abandoned=abandoned)
         yield from steps

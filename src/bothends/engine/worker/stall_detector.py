@@ -52,16 +52,12 @@ def note_start(store: Store, consumer: int, name: str, database: DatabaseId, *, 
     id_prefix = f"{database.id} "
     before = next(iter((yield from seen(store.admin, "address", consumer))), "")
     if before.startswith(id_prefix) and before != id_prefix + database.name:
-        yield from warnings.note(
-            store.admin,
-            name,
-            HealthProblem(
-                "group_used_from_another_address",
-                f"its database was at {before.removeprefix(id_prefix)}, and is at {database.name}",
-                "if these are two servers, one a snapshot of the other, run `bothends consumers detach` on the copy",
-            ),
-            _MOVED_S,
+        warning = HealthProblem(
+            "group_used_from_another_address",
+            f"its database was at {before.removeprefix(id_prefix)}, and is at {database.name}",
+            "if these are two servers, one a snapshot of the other, run `bothends consumers detach` on the copy",
         )
+        yield from warnings.note(store.admin, name, warning, _MOVED_S)
     yield from store.inbox.saw(consumer, "address", [id_prefix + database.name])
 
 
@@ -174,9 +170,8 @@ class StallDetector:
 
     def _find_current_trouble(self) -> HealthProblem | None:
         config = self._shared.config
-        if (
-            outage := outages.lasting({self._shared.group, config.group}, _OUTAGE_S) or self._find_lasting_failure()
-        ) is not None:
+        outage = outages.lasting({self._shared.group, config.group}, _OUTAGE_S) or self._find_lasting_failure()
+        if outage is not None:
             url, error = outage
             return HealthProblem(
                 "worker_cut_off",
@@ -227,12 +222,8 @@ class PoolWaitMonitor:
         if now_s - self._waiting_since_s < LONG_S or now_s < self._reported_at_s + _REPORT_EVERY_S:
             return
         description = f"its handlers wait for a connection, since all {len(shared.host.lender)} of their process are in use"
-        yield from warnings.note(
-            shared.config.store.admin,
-            shared.group,
-            HealthProblem("handlers_wait_for_connections", description, _FIX),
-            2 * _REPORT_EVERY_S,
-        )
+        warning = HealthProblem("handlers_wait_for_connections", description, _FIX)
+        yield from warnings.note(shared.config.store.admin, shared.group, warning, 2 * _REPORT_EVERY_S)
         if self._reported_at_s < self._waiting_since_s:
             _log.warning("handlers_wait_for_connections", consumer=shared.group, effect="messages are handled later", do=_FIX)
         self._reported_at_s = now_s

@@ -20,7 +20,7 @@ from bothends.engine.handling.transactions.commands import Commands, Released
 from bothends.engine.worker.connection_borrower import call_on_loop
 from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.engine.worker.shared_state import WorkerSharedState
-from bothends.engine.worker.slot import HandlerSlot, ReleaseConnectionAndSleep, Waits
+from bothends.engine.worker.slot import HandlerSlot, ReleaseConnectionAndSleep, SlotRequest, Waits
 
 
 class AsyncHandlerTaskRunner:
@@ -53,9 +53,8 @@ class AsyncHandlerTaskRunner:
     def cancel_those_that_cannot_commit(self, slots: Iterable[HandlerSlot], in_flight: InFlightTracker) -> None:
         for slot in slots:
             if in_flight.must_cancel(slot.permit.work):
-                self._host.lock.afterwards.append(
-                    partial(call_on_loop, self._loop, cast(AsyncHandlerRunner, slot.runner).cancel)
-                )
+                runner = cast(AsyncHandlerRunner, slot.runner)
+                self._host.lock.afterwards.append(partial(call_on_loop, self._loop, runner.cancel))
 
     def _submit_first(self) -> None:
         slot, steps = self._queue[0]
@@ -80,12 +79,10 @@ class AsyncHandlerTaskRunner:
         if has_ended:
             self._finish(slot)
 
-    def _create_task(self, slot: HandlerSlot, steps: Waits[None], wanted: Commands[None] | ReleaseConnectionAndSleep) -> None:
+    def _create_task(self, slot: HandlerSlot, steps: Waits[None], wanted: SlotRequest) -> None:
         self._tasks[slot] = self._loop.create_task(self._run(slot, steps, wanted))
 
-    async def _run(
-        self, slot: HandlerSlot, steps: Waits[None], wanted: Commands[None] | ReleaseConnectionAndSleep | None
-    ) -> None:
+    async def _run(self, slot: HandlerSlot, steps: Waits[None], wanted: SlotRequest | None) -> None:
         runner = cast(AsyncHandlerRunner, slot.runner)
         try:
             while wanted is not None and not isinstance(wanted, ReleaseConnectionAndSleep):
@@ -107,9 +104,7 @@ class AsyncHandlerTaskRunner:
                 self.start(slot, steps)
 
 
-async def _execute(
-    runner: AsyncHandlerRunner, steps: Waits[None], commands: Commands[None]
-) -> Commands[None] | ReleaseConnectionAndSleep | None:
+async def _execute(runner: AsyncHandlerRunner, steps: Waits[None], commands: Commands[None]) -> SlotRequest | None:
     """Executes the commands, and passes any error back into ``steps``. Returns what the slot yields next, or None if its work
     item is finished."""
     try:

@@ -210,9 +210,8 @@ class Worker:
 
     def _register_and_consume(self, ready: threading.Event, stop_timeout_s: float) -> Iterator[Suspension]:
         check_configuration(self.consumer, self.broker, self._registry, has_loop=self._loop is not None)
-        registration = self._retry_until_servers_answer(
-            partial(self._register, self.consumer, self.store, self.broker, go_on=self._count_loop_and_continue), self.store.url
-        )
+        attempt = partial(self._register, self.consumer, self.store, self.broker, go_on=self._count_loop_and_continue)
+        registration = self._retry_until_servers_answer(attempt, self.store.url)
         if registration is None:
             return
         self._start_threads(registration)
@@ -407,9 +406,8 @@ class Worker:
             self._rejoin_group()
             return
         try:
-            records = subscription.poll(
-                max_records, min(max(_BUSY_POLL_S, _QUIET_SHARE * quiet_s), _IDLE_POLL_S) if waits else 0.0
-            )
+            timeout_s = min(max(_BUSY_POLL_S, _QUIET_SHARE * quiet_s), _IDLE_POLL_S) if waits else 0.0
+            records = subscription.poll(max_records, timeout_s)
         except PublishError as error:
             self._rejoin_after_error(error)
             return

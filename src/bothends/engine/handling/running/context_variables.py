@@ -23,7 +23,7 @@ def create_run_context(consumer: str, deliveries: Sequence[Delivery]) -> Context
     context.run(decimal.setcontext, decimal.getcontext().copy())
     if (reporting := sentry.active()) is not None:
         with sentry.guarded():
-            scopes = _create_sentry_scopes(reporting, consumer, deliveries)
+            scopes = _create_scopes(reporting, consumer, deliveries)
             context.run(reporting.enter, scopes)
             if len(deliveries) == 1:  # after a failed batch call, each message runs again before it is dead
                 deliveries[0].scopes = scopes
@@ -39,7 +39,7 @@ def report_dead(reporting: sentry.SentryReporter, consumer: str, deliveries: Seq
         if delivery.outcome in (DeliveryOutcome.DEAD, DeliveryOutcome.CONFLICT):
             reason, error_text, fingerprint = delivery.why
             with sentry.guarded():
-                scopes = scopes or _create_sentry_scopes(reporting, consumer, [delivery])
+                scopes = scopes or _create_scopes(reporting, consumer, [delivery])
                 reporting.dead(scopes, reason, error_text if error is None else error, f"{consumer} {reason} {fingerprint}")
         if delivery.on_dead is not None and delivery.outcome is DeliveryOutcome.DEAD:
             _report_failed_on_dead(reporting, consumer, delivery.on_dead)
@@ -51,13 +51,11 @@ def _report_failed_on_dead(reporting: sentry.SentryReporter, consumer: str, call
     error, call.error = call.error, None
     if call.report is not None and call.report["state"] == "failed":
         with sentry.guarded():
-            scopes = scopes or _create_sentry_scopes(reporting, consumer, [call.stand_in])
+            scopes = scopes or _create_scopes(reporting, consumer, [call.stand_in])
             reporting.dead(scopes, "on_dead_failed", call.report["error"] if error is None else error, scopes.name)
 
 
-def _create_sentry_scopes(
-    reporting: sentry.SentryReporter, consumer: str, deliveries: Sequence[Delivery]
-) -> sentry.SentryScopes:
+def _create_scopes(reporting: sentry.SentryReporter, consumer: str, deliveries: Sequence[Delivery]) -> sentry.SentryScopes:
     first = deliveries[0]
     hiding = SentryEventRedactor(first.redactor, partial(hide_all, deliveries)) if first.redactor else None
     return reporting.scopes(_get_handler_name(first) or consumer, log_fields(consumer, deliveries), hiding)

@@ -18,7 +18,7 @@ from bothends.base.ids import derived_id
 from bothends.core.consuming import OutcomeUnknown
 from bothends.core.error_texts import describe_error
 from bothends.engine.handling.running.once import OnceCallExecutor, RunIsVoid
-from bothends.engine.handling.running.runner_connections import ConnectionWithOrmAdapter, RunAndCommitFencingCheck
+from bothends.engine.handling.running.runner_connections import AttachedConnection, RunAndCommitFencingCheck
 from bothends.engine.handling.running.spans import traced_once
 from bothends.engine.handling.transactions.commands import SleepCommand, Superseded
 from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
@@ -27,7 +27,6 @@ from bothends.engine.handling.transactions.key_digests import digest_keys
 from bothends.errors import EffectNotAllowed, StoreUnavailable
 from bothends.service.requests.reply_rows import BufferedReply, waiting_commands
 from bothends.service.requests.request import ASKING, BLOCKS, HandlerOutgoingAskTracker
-from bothends.stores.connection import AsyncConnection, Connection
 from bothends.stores.faults import DatabaseErrorKind, cannot_work, fault_of
 from bothends.stores.guard import too_late
 from bothends.stores.rows import ExternalCallPrimaryKey
@@ -49,7 +48,7 @@ class HandlerRunnerProtocol(Protocol):
 
     def pause(self, seconds: float) -> Any: ...
 
-    def acquire_connection(self) -> Calls[ConnectionWithOrmAdapter[Connection | AsyncConnection]]: ...
+    def acquire_connection(self) -> Calls[AttachedConnection]: ...
 
     def release_connection(self) -> Calls[None]: ...
 
@@ -71,12 +70,7 @@ class HandlerScope:
     requests: HandlerOutgoingAskTracker | None = None
     _replied = False
 
-    def __init__(
-        self,
-        runner: HandlerRunnerProtocol,
-        attached: ConnectionWithOrmAdapter[Connection | AsyncConnection],
-        delivery: Delivery,
-    ) -> None:
+    def __init__(self, runner: HandlerRunnerProtocol, attached: AttachedConnection, delivery: Delivery) -> None:
         self.runner = runner
         self._attached = attached
         self._delivery = delivery
@@ -186,9 +180,8 @@ class HandlerScope:
             raise second_reply()
         row = reply_row(answer)
         self.runner.config.consumer.service.outbox.check_reply(row)
-        self._buffer_outbox_row(
-            BufferedReply(**asdict(row) | {"source": source, "id": id}, key_digest=digest_keys(self._delivery))
-        )
+        reply = BufferedReply(**asdict(row) | {"source": source, "id": id}, key_digest=digest_keys(self._delivery))
+        self._buffer_outbox_row(reply)
         self._replied = True
 
     def _buffer_outbox_row(self, row: OutboxRow) -> None:
@@ -214,16 +207,10 @@ class BatchContextBackend(HandlerScope):
     """Implements the ``ctx`` of a batch handler for one call. Each event that the handler emits belongs to one of the messages,
     its cause."""
 
-    def __init__(
-        self,
-        runner: HandlerRunnerProtocol,
-        attached: ConnectionWithOrmAdapter[Connection | AsyncConnection],
-        deliveries: Sequence[Delivery],
-    ) -> None:
+    def __init__(self, runner: HandlerRunnerProtocol, attached: AttachedConnection, deliveries: Sequence[Delivery]) -> None:
         super().__init__(runner, attached, deliveries[0])
-        self._causes = BatchCausationTracker(
-            [delivery.event for delivery in deliveries], [delivery.message for delivery in deliveries]
-        )
+        events = [delivery.event for delivery in deliveries]
+        self._causes = BatchCausationTracker(events, [delivery.message for delivery in deliveries])
         self._deliveries = deliveries
 
     def make_row_for(self, cause: object, event: object, arguments: dict[str, Any]) -> OutboxRow:
@@ -246,9 +233,9 @@ class EffectsHandlerScope(HandlerScope):
     def __init__(
         self,
         runner: HandlerRunnerProtocol,
-        attached: ConnectionWithOrmAdapter[Connection | AsyncConnection],
+        attached: AttachedConnection,
         delivery: Delivery,
-        enter: Callable[[], Calls[ConnectionWithOrmAdapter[Connection | AsyncConnection]]],
+        enter: Callable[[], Calls[AttachedConnection]],
     ) -> None:
         super().__init__(runner, attached, delivery)
         self._enter_transaction = enter
@@ -333,9 +320,8 @@ class EffectsHandlerScope(HandlerScope):
 
     def _call_once(self, name: str, call: Any, **options: Any) -> Any:
         try:
-            return (
-                yield from self._effects.once(name, call, refusal=partial(self._find_reason_to_refuse_call, name), **options)
-            )
+            refusal = partial(self._find_reason_to_refuse_call, name)
+            return (yield from self._effects.once(name, call, refusal=refusal, **options))
         except (OutcomeUnknown, RunIsVoid) as error:
             self.failed = error
             raise
@@ -349,7 +335,7 @@ class EffectsHandlerScope(HandlerScope):
             return self._build_too_late_error(f"once({name!r})")
         return None if void_reason is None else RunIsVoid(void_reason)
 
-    def _acquire_connection(self) -> Calls[ConnectionWithOrmAdapter[Connection | AsyncConnection]]:
+    def _acquire_connection(self) -> Calls[AttachedConnection]:
         """Gets the connection for statements before ``begin``. ``runner.release_connection`` must follow."""
         try:
             return (yield from self.runner.acquire_connection())

@@ -49,11 +49,9 @@ def _make_synchronous(function: Callable[[Any, Any], Any]) -> Callable[[Any, Any
         except BaseException:
             receive_interrupt()
             raise
-        return (
-            asyncio.run(_await_result(result))
-            if result is not None and inspect.isawaitable(result)
-            else _reject_generator(result)
-        )
+        if result is not None and inspect.isawaitable(result):
+            return asyncio.run(_await_result(result))
+        return _reject_generator(result)
 
     return call
 

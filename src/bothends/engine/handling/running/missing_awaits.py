@@ -73,22 +73,20 @@ def _track_coroutine(call_name: str, coroutine: T) -> T:
         expected = run.expected
         expected.append((call_name, coroutine))
         if (count := len(expected)) >= _PRUNE_MIN and count.bit_count() == 1:  # at each doubling, so that the cost is linear
-            expected[:] = [entry for entry in expected if _get_coroutine_state(entry[1]) != inspect.CORO_CLOSED]
+            expected[:] = [entry for entry in expected if _get_state(entry[1]) != inspect.CORO_CLOSED]
     return coroutine
 
 
 def note_unfinished(expected: list[tuple[str, Any]]) -> None:
     """Counts the coroutines that are running now as not awaited, even if they end before ``close_unawaited``."""
-    expected += [
-        (call_name, _DROPPED) for call_name, coroutine in expected if _get_coroutine_state(coroutine) == inspect.CORO_SUSPENDED
-    ]
+    expected += [(call_name, _DROPPED) for call_name, coroutine in expected if _get_state(coroutine) == inspect.CORO_SUSPENDED]
 
 
 def close_unawaited(expected: list[tuple[str, Any]]) -> NotAwaited | None:
     """Closes the coroutines that never started, at the end of a run. Returns an error if any coroutine was not awaited."""
     names = set()
     for call_name, coroutine in expected:
-        if (state := _get_coroutine_state(coroutine)) != inspect.CORO_CLOSED:
+        if (state := _get_state(coroutine)) != inspect.CORO_CLOSED:
             names.add(call_name)
             if state == inspect.CORO_CREATED:
                 coroutine.close()
@@ -98,7 +96,7 @@ def close_unawaited(expected: list[tuple[str, Any]]) -> NotAwaited | None:
     return NotAwaited(f"the handler called {', '.join(sorted(names))} without await, or did not wait for it: write await")
 
 
-def _get_coroutine_state(tracked: Any) -> str:
+def _get_state(tracked: Any) -> str:
     if tracked is _DROPPED:
         return inspect.CORO_SUSPENDED
     coroutine = getattr(tracked, "_coro", tracked)  # aiosqlite wraps its coroutines

@@ -122,9 +122,8 @@ class OnceCallExecutor:
             run = stored
         if (refused := refusal()) is not None:
             may_have_happened = run > 1 and if_unknown == "repeat"  # an earlier run may have made the call
-            yield from self._refuse_call(
-                effect, run, OutsideCallStatus.UNKNOWN if may_have_happened else OutsideCallStatus.NOT_SENT, refused
-            )
+            state = OutsideCallStatus.UNKNOWN if may_have_happened else OutsideCallStatus.NOT_SENT
+            yield from self._refuse_call(effect, run, state, refused)
         if if_unknown == "hold":
             self.unknown[name] = _build_unknown_outcome_error(name, wanted_key)
         self._running_names.add(name)
@@ -170,7 +169,8 @@ class OnceCallExecutor:
                     f"ctx.once({effect.name!r}) was called with the idempotency key {row.key!r} before, and with {key!r} now: "
                     f"derive the key from the event alone, so that every run gives the same one"
                 )
-            move = next_move(OutsideCallStatus(row.state), leased=row.leased, if_unknown=policy)
+            state = OutsideCallStatus(row.state)
+            move = next_move(state, leased=row.leased, if_unknown=policy)
             if move is OutsideCallNextAction.RETURN:
                 return _require_stored_result(row, effect.name)
             if move is OutsideCallNextAction.WAIT:
@@ -180,15 +180,11 @@ class OnceCallExecutor:
             if claimed is None:
                 continue
             if move is OutsideCallNextAction.HOLD:
-                yield from self._record_call_failed(
-                    effect, claimed, OutsideCallStatus.UNKNOWN, row.error or "the worker died in the call"
-                )
+                error_text = row.error or "the worker died in the call"
+                yield from self._record_call_failed(effect, claimed, OutsideCallStatus.UNKNOWN, error_text)
                 raise _build_unknown_outcome_error(effect.name, key, row.error)
             if move is OutsideCallNextAction.CALL:
-                if self.retains_doubt and OutsideCallStatus(row.state) in (
-                    OutsideCallStatus.UNKNOWN,
-                    OutsideCallStatus.IN_PROGRESS,
-                ):
+                if self.retains_doubt and state in (OutsideCallStatus.UNKNOWN, OutsideCallStatus.IN_PROGRESS):
                     self._repeated_names.add(effect.name)
                 return claimed
             result = yield from self._look_up_unknown_outcome(effect, claimed, key, if_unknown)

@@ -112,6 +112,9 @@ class ConnectionWithOrmAdapter(Generic[K]):
     orm: OrmAdapter
 
 
+AttachedConnection = ConnectionWithOrmAdapter[Connection | AsyncConnection]
+
+
 @dataclass(frozen=True, slots=True)
 class LendableConnection:
     """A connection in the form in which it passes from one runner to the next. ``attachment`` is the result of
@@ -431,7 +434,7 @@ class HandlerConnectionManager(ABC, Generic[K]):
             yield old.connection.close
 
 
-def _is_as_lent(attached: ConnectionWithOrmAdapter[Connection | AsyncConnection]) -> bool:
+def _is_as_lent(attached: AttachedConnection) -> bool:
     """Returns whether a borrowed connection is in the state in which it was lent: usable, outside a transaction, and with
     nothing left over from a run."""
     guard = attached.guard

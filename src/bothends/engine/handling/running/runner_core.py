@@ -16,16 +16,12 @@ from typing import Any, ClassVar, TypeVar
 
 from bothends.base.contexts import RUNNING
 from bothends.core.consuming import members_of
-from bothends.engine.handling.running.handler_scope import (
-    BatchContextBackend,
-    EffectsHandlerScope,
-    HandlerScope,
-    OnDeadScope,
-)
+from bothends.engine.handling.running.handler_scope import BatchContextBackend, EffectsHandlerScope, HandlerScope, OnDeadScope
 from bothends.engine.handling.running.middleware import wrap_in_middleware
 from bothends.engine.handling.running.missing_awaits import close_unawaited, watch_dropped
 from bothends.engine.handling.running.orm import OrmAdapter
 from bothends.engine.handling.running.runner_connections import (
+    AttachedConnection,
     ConnectionBorrowerProtocol,
     ConnectionWithOrmAdapter,
     HandlerConnectionManager,
@@ -253,9 +249,8 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
         resources = self.resources
         if batch:
             messages = [delivery.message for delivery in deliveries]
-            return [delivery.event for delivery in deliveries], batch_context_class(
-                scope, messages=messages, attempt=first.attempts + 1, resources=resources
-            )
+            events = [delivery.event for delivery in deliveries]
+            return events, batch_context_class(scope, messages=messages, attempt=first.attempts + 1, resources=resources)
         return first.event, context_class(scope, message=first.message, attempt=first.attempts + 1, resources=resources)
 
     def _restore_settings(self, attached: ConnectionWithOrmAdapter[K]) -> Calls[None]:
@@ -273,9 +268,8 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
 
     def _add_log_fields(self, deliveries: Sequence[Delivery]) -> logs.LogFieldsContext:
         """Returns a context manager that adds the messages' fields to the handler's log lines, and redacts those lines."""
-        return logs.LogFieldsContext(
-            partial(log_fields, self.group, deliveries), partial(hide_all, deliveries) if deliveries[0].redactor else None
-        )
+        hide = partial(hide_all, deliveries) if deliveries[0].redactor else None
+        return logs.LogFieldsContext(partial(log_fields, self.group, deliveries), hide)
 
     def _call_handler_traced(self, command: CallHandlerCommand, attached: ConnectionWithOrmAdapter[K]) -> Calls[HandlerResult]:
         # An ``on_dead`` function may be called even when no more handlers may begin, because it finishes a run that has already
@@ -375,9 +369,7 @@ def _choose_run_error(raised: BaseException | None, guard: Guard) -> BaseExcepti
     return raised
 
 
-def _build_handler_result(
-    attached: ConnectionWithOrmAdapter[Connection | AsyncConnection], error: BaseException | None, *, begun: bool
-) -> HandlerResult:
+def _build_handler_result(attached: AttachedConnection, error: BaseException | None, *, begun: bool) -> HandlerResult:
     guard = attached.guard
     transaction = guard.state()
     usable = transaction is DriverTransactionState.OPEN or attached.connection.usable()

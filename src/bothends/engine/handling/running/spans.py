@@ -19,10 +19,7 @@ _OPERATIONS = {DeliveryOutcome.PARKED: "park", DeliveryOutcome.DEAD: "dead_lette
 
 
 def traced_call(
-    spans: SpanRecorder,
-    consumer: str,
-    deliveries: Sequence[Delivery],
-    calls: Calls[HandlerResult],
+    spans: SpanRecorder, consumer: str, deliveries: Sequence[Delivery], calls: Calls[HandlerResult]
 ) -> Calls[HandlerResult]:
     """Runs a handler within a ``process`` span."""
     first = deliveries[0]

@@ -156,11 +156,7 @@ class FetchedBatchProcessor(MessageProcessorBase):
             delivery.outcome = outcome
 
     def _postpone_unhandled(
-        self,
-        part: Sequence[Delivery],
-        remaining: Sequence[Delivery],
-        fresh: set[tuple[str, str]],
-        writes: PendingOutcomeWrites,
+        self, part: Sequence[Delivery], remaining: Sequence[Delivery], fresh: set[Name], writes: PendingOutcomeWrites
     ) -> Commands[None]:
         """Ends a transaction early. The messages in ``remaining``, and those after them, go to the next transaction, or are
         given back if time is up. Their inbox rows are deleted before COMMIT, because the rows would mark the messages as
@@ -177,10 +173,8 @@ class FetchedBatchProcessor(MessageProcessorBase):
         self._is_out_of_time = self.calls.late_failure is None
 
     def _begin_and_deduplicate(
-        self,
-        part: Sequence[Delivery],
-        writes: PendingOutcomeWrites,
-    ) -> Commands[tuple[str | None, set[tuple[str, str]], dict[OrderingKey, str]]]:
+        self, part: Sequence[Delivery], writes: PendingOutcomeWrites
+    ) -> Commands[tuple[str | None, set[Name], dict[OrderingKey, str]]]:
         """Begins the transaction and adds the inbox rows. Returns the transaction's id (None if there are only duplicates),
         the names of new messages, and the keys that wait. Adds the outcomes of duplicates to ``writes``."""
         config = self.config
@@ -214,10 +208,7 @@ class FetchedBatchProcessor(MessageProcessorBase):
         return admitted.transaction if fresh else None, fresh, waiting
 
     def _redrive_republished(
-        self,
-        part: Sequence[Delivery],
-        known: dict[tuple[str, str], InboxEntryState],
-        writes: PendingOutcomeWrites,
+        self, part: Sequence[Delivery], known: dict[Name, InboxEntryState], writes: PendingOutcomeWrites
     ) -> Commands[set[OrderingKey]]:
         """Redrives the dead letters whose copy was published again. Returns the keys of the messages that are now parked for
         another run."""
@@ -234,9 +225,9 @@ class FetchedBatchProcessor(MessageProcessorBase):
     def _settle_duplicates(
         self,
         part: Sequence[Delivery],
-        first: dict[tuple[str, str], Delivery],
-        fresh: set[tuple[str, str]],
-        hashes: dict[tuple[str, str], bytes],
+        first: dict[Name, Delivery],
+        fresh: set[Name],
+        hashes: dict[Name, bytes],
         writes: PendingOutcomeWrites,
     ) -> None:
         settled = {id(delivery) for delivery, _ in writes.outcomes}
@@ -252,17 +243,14 @@ class FetchedBatchProcessor(MessageProcessorBase):
                 if (hashes.get(name) or delivery.hash) == delivery.hash:  # ``inbox.add`` without a body stores no hash
                     writes.outcomes.append((delivery, DeliveryOutcome.DUPLICATE))
                 else:
+                    error = "the inbox has this id with another content"
+                    fingerprint = fingerprint_of_reason("conflict", delivery.message.type)
                     self._park_or_dead_letter(
-                        delivery,
-                        DeliveryOutcome.CONFLICT,
-                        writes,
-                        reason="conflict",
-                        error="the inbox has this id with another content",
-                        fingerprint=fingerprint_of_reason("conflict", delivery.message.type),
+                        delivery, DeliveryOutcome.CONFLICT, writes, reason="conflict", error=error, fingerprint=fingerprint
                     )
 
     def _dead_letter_refused_copies(
-        self, part: Sequence[Delivery], fresh: set[tuple[str, str]], writes: PendingOutcomeWrites
+        self, part: Sequence[Delivery], fresh: set[Name], writes: PendingOutcomeWrites
     ) -> Commands[None]:
         """Turns resent events that must not run into dead letters. These do not hold their key, whose later events have already
         arrived."""
@@ -274,14 +262,11 @@ class FetchedBatchProcessor(MessageProcessorBase):
             if delivery.message is not None and (
                 refusal := (yield from find_reason_to_refuse(self.config, delivery, part, fresh, record))
             ):
-                delivery.problem = Undecodable(refusal[1], reason=refusal[0])  # for the log
+                reason, error = refusal
+                delivery.problem = Undecodable(error, reason=reason)  # for the log
+                fingerprint = fingerprint_of_reason(reason, delivery.message.type)
                 self._park_or_dead_letter(
-                    delivery,
-                    DeliveryOutcome.DEAD,
-                    writes,
-                    reason=refusal[0],
-                    error=refusal[1],
-                    fingerprint=fingerprint_of_reason(refusal[0], delivery.message.type),
+                    delivery, DeliveryOutcome.DEAD, writes, reason=reason, error=error, fingerprint=fingerprint
                 )
 
     def _settle_if_not_runnable(
@@ -323,13 +308,9 @@ class FetchedBatchProcessor(MessageProcessorBase):
         self, delivery: Delivery, failure: FailureDecision, waiting: dict[OrderingKey, str], writes: PendingOutcomeWrites
     ) -> None:
         retried = failure.fate == "retry"
+        outcome = DeliveryOutcome.PARKED if retried else DeliveryOutcome.DEAD
         self._park_or_dead_letter(
-            delivery,
-            DeliveryOutcome.PARKED if retried else DeliveryOutcome.DEAD,
-            writes,
-            reason=failure.reason,
-            error=failure.error,
-            fingerprint=failure.fingerprint,
+            delivery, outcome, writes, reason=failure.reason, error=failure.error, fingerprint=failure.fingerprint
         )
         if retried:
             self._block_key(delivery, KeyBlockReason.RETRYING, failure.delay_s, waiting, writes)

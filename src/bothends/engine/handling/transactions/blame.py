@@ -97,10 +97,9 @@ class FailingMessageIsolator:
             return
         head.contentions += 1
         if head.contentions > CONTENTIONS_MAX:
-            if contended.early or not may_call_user_code(head):
-                head.contentions = 0
-                raise StoreUnavailable(f"every try of the transaction met a lock: {describe_error(error)}") from error
             head.contentions = 0
+            if contended.early or not may_call_user_code(head):
+                raise StoreUnavailable(f"every try of the transaction met a lock: {describe_error(error)}") from error
             self._count_failed_attempt(head, error)
         # Pause for a random time, so that the two transactions do not collide again in the same way.
         yield SleepCommand(_LOCK_CONFLICT_BACKOFF.after(head.contentions + 1) * self._config.random())
@@ -119,10 +118,8 @@ class FailingMessageIsolator:
     def fail_if_run_must_not_repeat(self, delivery: Delivery) -> None:
         """If runs must not repeat, counts a run that has begun and was not committed as failed, whatever has undone it."""
         if not self._config.policy.may_repeat_runs and delivery.begun and delivery.failure is None:
-            self._count_failed_attempt(
-                delivery,
-                StoreUnavailable(f"the run was undone, or its COMMIT got no answer; {_NOT_REPEATED}"),
-            )
+            text = f"the run was undone, or its COMMIT got no answer; {_NOT_REPEATED}"
+            self._count_failed_attempt(delivery, StoreUnavailable(text))
 
     def fail_if_begun_elsewhere(self, delivery: Delivery, *, is_suspect: bool) -> None:
         """If runs must not repeat, counts a run that an earlier worker or work item left unfinished as failed. For a parked
@@ -165,9 +162,8 @@ class FailingMessageIsolator:
     def _count_attempt_unless_excused(self, delivery: Delivery, error: BaseException) -> None:
         """Counts a failed attempt, unless it was a timeout that the database may have caused. Only one timeout per message is
         excused, so that the message is not repeated forever."""
-        if (
-            self._calls.disconnected_while_cancelling or may_be_excused(error, self._calls.find_silent_side())
-        ) and not delivery.timeout_excused:
+        is_excusable = self._calls.disconnected_while_cancelling or may_be_excused(error, self._calls.find_silent_side())
+        if is_excusable and not delivery.timeout_excused:
             delivery.timeout_excused = True
         else:
             self._count_failed_attempt(delivery, error)

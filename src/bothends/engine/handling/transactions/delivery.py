@@ -181,11 +181,9 @@ class Delivery(msgspec.Struct, eq=False):
         """The batch key. Messages with the same value may share a call of a batch handler, and None means a call of its own. A
         message that has failed before must not share a call, so that ``ctx.attempt`` is right for every message of a call."""
         handler = self.handler
-        return (
-            handler.event.type
-            if handler is not None and handler.batch and not (self.must_run_unbatched or self.attempts)
-            else None
-        )
+        if handler is not None and handler.batch and not (self.must_run_unbatched or self.attempts):
+            return handler.event.type
+        return None
 
     @property
     def pipelined(self) -> bool:
@@ -375,10 +373,8 @@ def with_body(delivery: Delivery) -> Delivery:
         return delivery
     if (message.version or 1) > handler.event.version:
         delivery.decoded = DecodeStatus.NEWER
-        delivery.problem = Undecodable(
-            f"{message.type} has version {message.version}; this worker knows up to {handler.event.version}",
-            reason="schema",
-        )
+        text = f"{message.type} has version {message.version}; this worker knows up to {handler.event.version}"
+        delivery.problem = Undecodable(text, reason="schema")
         return delivery
     try:
         delivery.event = event_of(message, handler.event)

@@ -188,9 +188,7 @@ class HandlerCaller:
         return list(chain.from_iterable(groups[ran:]))
 
     def call(
-        self,
-        deliveries: Sequence[Delivery],
-        enter: Callable[[Delivery], Commands[None]] | None = None,
+        self, deliveries: Sequence[Delivery], enter: Callable[[Delivery], Commands[None]] | None = None
     ) -> Commands[HandlerResult]:
         """Calls the handler with these messages, and records how long it took. If the run went wrong, raises the exception that
         ends the transaction."""
@@ -289,13 +287,8 @@ class HandlerCaller:
             for delivery in self.pipelined:
                 delivery.must_run_unbatched = True
             self.disconnected_while_cancelling = is_cut_off(run, self.find_silent_side())
-        ending = verdict(
-            run,
-            deliveries,
-            together=self._has_several_messages,
-            pipelined=bool(self.pipelined),
-            silence=self.find_silent_side(),
-        )
+        silence = self.find_silent_side()
+        ending = verdict(run, deliveries, together=self._has_several_messages, pipelined=bool(self.pipelined), silence=silence)
         lost = ending.__cause__ if isinstance(ending, ExtraConnectionFailed) else None
         # A lost extra connection normally counts as an outage. If the same message keeps losing one, charge it, or it would be
         # repeated forever.

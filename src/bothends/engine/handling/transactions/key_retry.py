@@ -178,9 +178,8 @@ class ParkedKeyRetrier(MessageProcessorBase):
         # These messages were marked as processed in the inbox, but have not run. Set them back to parked before the commit, or
         # they would later be dropped as duplicates.
         if remaining and self.config.consumer.inbox:
-            yield from self.calls.execute_afterwards(
-                self.inbox.put_back(self.config.number, [delivery.name for delivery in remaining])
-            )
+            names = [delivery.name for delivery in remaining]
+            yield from self.calls.execute_afterwards(self.inbox.put_back(self.config.number, names))
         yield from self._write_and_commit(part, writes, transaction)
 
     def _count_crash_in_advance(self, delivery: Delivery) -> Commands[None]:
@@ -203,9 +202,8 @@ class ParkedKeyRetrier(MessageProcessorBase):
         config = self.config
         running = [d for d in part if d.is_runnable or (d.decoded is DecodeStatus.IGNORE and d.failure is None)]
         nameless = [NewInboxEntry(*d.name, d.hash) for d in running if config.consumer.inbox and not _was_stored_with_id(d)]
-        admit = partial(
-            self.inbox.admit, config.number, lock_timeout_ms=self._choose_lock_timeout_ms(part), lease_s=config.silent_s
-        )
+        timeout_ms = self._choose_lock_timeout_ms(part)
+        admit = partial(self.inbox.admit, config.number, lock_timeout_ms=timeout_ms, lease_s=config.silent_s)
         admitted = yield from begin_with(admit(nameless))
         if not config.consumer.inbox:
             return admitted.transaction, set(part)
@@ -218,9 +216,8 @@ class ParkedKeyRetrier(MessageProcessorBase):
         # Take only the first message of each id. One inbox row admits one message, but the same message may have been parked
         # twice while there was no inbox.
         first = {d.name: d for d in reversed(running) if d.name in names and d not in reused}
-        return admitted.transaction, set(part).difference(running).union(
-            first.values(), filter(_list_redriven_dead_letters, reused)
-        )
+        taken = set(part).difference(running).union(first.values(), filter(_list_redriven_dead_letters, reused))
+        return admitted.transaction, taken
 
     def _settle_unless_in_sequence(self, delivery: Delivery, writes: _KeyRetryWrites) -> Commands[bool]:
         """Returns whether a message's version may be applied to its entity now. If not, ignores, parks or dead-letters the
@@ -228,18 +225,15 @@ class ParkedKeyRetrier(MessageProcessorBase):
         misplaced = (yield from find_out_of_sequence(self.config, [delivery])).get(delivery)
         if misplaced is None:
             return True
-        if misplaced.stored is None:
+        stored = misplaced.stored
+        if stored is None:
             writes.redriven += _list_redriven_dead_letters(delivery)
         elif self.config.consumer.inbox:
             # The message stays unhandled, so undo the inbox change that marked it as processed.
             undo = self.inbox.put_back if _was_stored_with_id(delivery) else self.inbox.take_out
             yield from undo(self.config.number, [delivery.name])
-        if (
-            misplaced.outcome is DeliveryOutcome.PARKED
-            and misplaced.stored is not None
-            and misplaced.stored.queue == self.lease.key
-        ):
-            writes.postponed = misplaced.stored
+        if misplaced.outcome is DeliveryOutcome.PARKED and stored is not None and stored.queue == self.lease.key:
+            writes.postponed = stored
             writes.state = KeyBlockReason.GAP
             writes.delay_s = misplaced.wait_s
             writes.outcomes.append((delivery, DeliveryOutcome.PARKED))

@@ -34,9 +34,8 @@ def mark_recovered(config: ConsumerRuntime, deliveries: Sequence[Delivery]) -> N
         recovery = config.recovered.get(origin.topic)
         is_again = recovery is not None and origin.partition in recovery.partitions and 0 < at_s <= recovery.until
         if is_again and (delivery.resent is None or delivery.resent.resend == RESTORE):
-            delivery.resent = ResentEventHeader(
-                RECOVERY, first=at_s if delivery.resent is None else delivery.resent.first, sent=0.0
-            )
+            first = at_s if delivery.resent is None else delivery.resent.first
+            delivery.resent = ResentEventHeader(RECOVERY, first=first, sent=0.0)
 
 
 def mark_former_types(config: ConsumerRuntime, deliveries: Sequence[Delivery]) -> None:
@@ -76,14 +75,9 @@ def record_probes(config: ConsumerRuntime, part: Sequence[Delivery], fresh: Coll
         if resent is not None and resent.probe and key is not None and _is_for_this_consumer(config, resent):
             received = yield from _find_later_events_received(config, delivery, part, fresh)
             newest = max((place for id, place in zip(resent.later, resent.places, strict=False) if id in received), default=0)
+            topic = delivery.record.origin.topic
             yield from coverage.record_probe(
-                config.store.admin,
-                config.number,
-                resent.resend,
-                delivery.record.origin.topic,
-                queue_key(key),
-                resent.probe,
-                newest,
+                config.store.admin, config.number, resent.resend, topic, queue_key(key), resent.probe, newest
             )
 
 
@@ -112,9 +106,8 @@ def find_reason_to_refuse(
         return LATE, f"it was resent, and later events of its key came before it; {_LATE_FIX}"
     probes = newest = 0
     if resent.probes:
-        probes, newest = yield from coverage.probed(
-            config.store.admin, config.number, resent.resend, delivery.record.origin.topic, queue_key(key)
-        )
+        topic = delivery.record.origin.topic
+        probes, newest = yield from coverage.probed(config.store.admin, config.number, resent.resend, topic, queue_key(key))
     if newest > resent.place:
         return LATE, f"it was resent, and later events of its key came before it; {_LATE_FIX}"
     if resent.overtaken or resent.after is not None or probes < resent.probes:
@@ -179,9 +172,7 @@ def _find_later_events_received(
     if not delivery.resent.later:
         return set()
     known = yield from config.store.inbox.known(config.number, [(delivery.name[0], id) for id in delivery.resent.later])
-    before = (
-        {earlier.name for earlier in part[: part.index(delivery)] if earlier.decoded is not DecodeStatus.IGNORE}
-        if known
-        else set()
-    )
+    if not known:
+        return set()
+    before = {earlier.name for earlier in part[: part.index(delivery)] if earlier.decoded is not DecodeStatus.IGNORE}
     return {name[1] for name in known if name not in fresh or name in before}

@@ -57,9 +57,8 @@ def _decide_on_version_gap(
     )
     stored = delivery.to_stored(reason=_GAP, error=error, fingerprint="")
     stored = stored._replace(queue=entity.gap_key(version, delivery.name), fingerprint=fingerprint_of_reason(_GAP, stored.type))
-    wait_s = consumer.gap_patience.total_seconds() - (
-        parked.parked_s if parked is not None and parked.queue == stored.queue else 0.0
-    )
+    waited_s = parked.parked_s if parked is not None and parked.queue == stored.queue else 0.0
+    wait_s = consumer.gap_patience.total_seconds() - waited_s
     if wait_s <= 0 and (yield from may_be_parked(config.store.admin, config.number, entity, applied + 1)):
         wait_s = consumer.gap_patience.total_seconds()  # the next version is not missing, it only has not run yet
     # A redriven message waits under either policy, since the dead letters of one entity come back in any order.
@@ -72,11 +71,5 @@ def _decide_on_version_gap(
 def record_versions(config: ConsumerRuntimeView, outcomes: Sequence[tuple[Delivery, DeliveryOutcome]]) -> Steps[None]:
     """Stores the entity versions that this transaction has applied. Must be called after the transaction has parked its
     messages, because it may wake them."""
-    return config.store.sequences.advance(
-        config.number,
-        dict(
-            delivery.sequence
-            for delivery, outcome in outcomes
-            if delivery.sequence is not None and outcome is DeliveryOutcome.PROCESSED
-        ),
-    )
+    sequences = [delivery.sequence for delivery, outcome in outcomes if outcome is DeliveryOutcome.PROCESSED]
+    return config.store.sequences.advance(config.number, dict(filter(None, sequences)))

@@ -178,9 +178,8 @@ class BatchStartMarker(StartMarker):
             return
         yield from self.delete()  # a transaction with only duplicates has not deleted the old marker
         marked = self._marked = list(deliveries)
-        yield from super().write(
-            [d for d in marked if d.name not in self._duplicates] or marked[:1], suspect=suspect, alone=alone
-        )
+        fresh = [d for d in marked if d.name not in self._duplicates]
+        yield from super().write(fresh or marked[:1], suspect=suspect, alone=alone)
 
     def write_ahead(self, part: Sequence[Delivery]) -> Commands[bool]:
         """Commits one start marker for all remaining messages of the batch. A message with ``effects=True`` gets a marker of

@@ -251,9 +251,8 @@ class MessageProcessorBase(ABC):
         # deleted before the next wait. Without gates one marker may serve the rest of the batch.
         if any(map(may_call_user_code, part)):
             if suspect is not None:
-                yield from execute_bookkeeping(
-                    self.marker.isolate_suspect(part, suspect, is_gated=self._gate_check is not None)
-                )
+                is_gated = self._gate_check is not None
+                yield from execute_bookkeeping(self.marker.isolate_suspect(part, suspect, is_gated=is_gated))
             elif self._gate_check is not None:
                 yield from execute_bookkeeping(self.marker.write(part))
             else:

@@ -91,12 +91,7 @@ class UnattributedFailure(NotCommitted):
 
 
 def verdict(
-    run: HandlerResult,
-    deliveries: Sequence[Delivery],
-    *,
-    together: bool,
-    pipelined: bool,
-    silence: StalledConnectionSide,
+    run: HandlerResult, deliveries: Sequence[Delivery], *, together: bool, pipelined: bool, silence: StalledConnectionSide
 ) -> BaseException | None:
     """Returns the error that ends the transaction after this run, or None if it goes on. ``together`` says that the
     transaction has several messages, ``pipelined`` that writes may still wait in its pipeline."""
@@ -125,24 +120,21 @@ def verdict(
     if not run.usable:
         if fault is DatabaseErrorKind.TIMED_OUT:
             return _judge_database_timeout(error, silence, failed)
-        return (
-            _judge_lost_connection(error, silence, failed)
-            if fault is DatabaseErrorKind.UNAVAILABLE or error is None
-            else failed(error)
-        )
+        if fault is DatabaseErrorKind.UNAVAILABLE or error is None:
+            return _judge_lost_connection(error, silence, failed)
+        return failed(error)
     if run.contended is not None and together:
         # A transaction with several messages has a short lock timeout that the worker has set. Repeat it even if the handler
         # caught the error, because the handler must not act on a timeout that it did not ask for.
         return Contended(run.contended)
     if run.rolled_back and (error is None or _is_already_failed_error(error)):
         return failed(_build_went_on_after_rollback_error(error))
+    has_failed = run.transaction is DriverTransactionState.FAILED
     if error is not None:
         # Only a conflict on the worker's own connection is repeated for free. One in another database is an ordinary failure.
-        if fault is DatabaseErrorKind.CONTENTION and (
-            run.contended is not None or run.transaction is DriverTransactionState.FAILED
-        ):
+        if fault is DatabaseErrorKind.CONTENTION and (run.contended is not None or has_failed):
             return Contended(error)
-        if fault is DatabaseErrorKind.TIMED_OUT and run.transaction is DriverTransactionState.FAILED:
+        if fault is DatabaseErrorKind.TIMED_OUT and has_failed:
             return _judge_database_timeout(error, silence, failed)
         # After a savepoint was rolled back, the transaction is open although the database is full. So check whether the error
         # came from the worker's connection.
@@ -154,7 +146,7 @@ def verdict(
         return failed(error)
     # The handler returned normally, but may have caught an error that failed or ended the transaction. Its writes are lost
     # then, so the message must not count as processed.
-    if run.begun and run.transaction is DriverTransactionState.FAILED:
+    if run.begun and has_failed:
         return failed(
             SwallowedError(
                 "the handler went on after a database error, which had failed its transaction; let the error out, or use a "
@@ -202,12 +194,9 @@ def _find_hidden_cause(run: HandlerResult) -> BaseException | None:
     if raised is None or isinstance(error, HandlerTimeout):
         return None
     if not run.usable:
-        return (
-            raised
-            if fault_of(raised) in _SESSION_ENDING_FAULTS
-            and (error is None or fault_within(error) not in _SESSION_ENDING_FAULTS)
-            else None
-        )
+        if fault_of(raised) not in _SESSION_ENDING_FAULTS:
+            return None
+        return raised if error is None or fault_within(error) not in _SESSION_ENDING_FAULTS else None
     has_failed = run.transaction is DriverTransactionState.FAILED
     if not (has_failed or run.rolled_back) or not (error is None or _is_already_failed_error(error)):
         return None
@@ -239,11 +228,9 @@ def verdict_after_effects(error: StoreUnavailable, silence: StalledConnectionSid
     the server ended the session for being idle during the run, it would do so in every run, so that is treated as a timeout
     instead of an outage."""
     cause = error.__cause__
-    return (
-        _judge_database_timeout(cause, silence, UnattributedFailure)
-        if cause is not None and sqlstate_of(cause) in _TOO_SLOW
-        else error
-    )
+    if cause is not None and sqlstate_of(cause) in _TOO_SLOW:
+        return _judge_database_timeout(cause, silence, UnattributedFailure)
+    return error
 
 
 def verdict_at_commit(error: BaseException, silence: StalledConnectionSide) -> BaseException:
@@ -259,11 +246,9 @@ def is_cut_off(run: HandlerResult, silence: StalledConnectionSide) -> bool:
     """Returns whether the run lost its connection while it was cancelling a statement. An unresponsive database may have caused
     that, even if nobody has noticed it yet."""
     is_lost = not run.usable and isinstance(run.raised, CancelledError)
-    return (
-        is_lost
-        and silence is not StalledConnectionSide.PROCESS
-        and not isinstance(run.error, Permanent | RetryAfter | Unavailable)
-    )
+    if not is_lost or silence is StalledConnectionSide.PROCESS:
+        return False
+    return not isinstance(run.error, Permanent | RetryAfter | Unavailable)
 
 
 def may_be_excused(error: BaseException, silence: StalledConnectionSide) -> bool:
@@ -303,9 +288,8 @@ def _judge_database_timeout(
     """Returns the exception for a statement or transaction that the server ended for being too slow. It counts as the handler's
     timeout, or as an outage if this process was cut off from the database."""
     if silence is StalledConnectionSide.DATABASE:
-        return with_cause(
-            StoreUnavailable(f"the database did not hear this process in time: {_describe_driver_error(error)}"), error
-        )
+        text = f"the database did not hear this process in time: {_describe_driver_error(error)}"
+        return with_cause(StoreUnavailable(text), error)
     return blame(with_cause(HandlerTimeout(f"the database ended the transaction: {_describe_driver_error(error)}"), error))
 
 
@@ -313,11 +297,9 @@ def _describe_driver_error(error: BaseException | None) -> str:
     """Describes the database driver's error within ``error``. The errors that handlers raise from it are left out, because they
     may quote a message."""
     driver_error = None if error is None else next((cause for cause in within(error) if fault_of(cause) is not None), None)
-    return (
-        "its connection is closed"
-        if driver_error is None
-        else describe_error(getattr(driver_error, "orig", None) or driver_error)
-    )
+    if driver_error is None:
+        return "its connection is closed"
+    return describe_error(getattr(driver_error, "orig", None) or driver_error)
 
 
 def with_cause(made: E, cause: BaseException | None) -> E:
@@ -343,13 +325,8 @@ def _build_went_on_after_rollback_error(error: BaseException | None) -> HandlerE
 
 
 def _build_ended_by_handler_error(error: BaseException | None) -> HandlerEndedTransaction:
-    return with_cause(
-        HandlerEndedTransaction(
-            "the handler ended the worker's transaction; remove its COMMIT or ROLLBACK: "
-            "the worker commits after it has returned"
-        ),
-        error,
-    )
+    text = "the handler ended the worker's transaction; remove its COMMIT or ROLLBACK: the worker commits after it has returned"
+    return with_cause(HandlerEndedTransaction(text), error)
 
 
 def execute_bookkeeping(steps: Commands[Any]) -> Commands[Any]:

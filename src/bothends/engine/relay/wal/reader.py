@@ -78,9 +78,8 @@ class WalReader:
             marker = uuid.uuid4().hex
         published = pipeline.log_published_count
         pipeline.hooks.before_settling()
-        stored = pipeline.run(
-            self._steps.store(pipeline.me, position, pipeline.log_cursor, published, marker, under=self._publication_id)
-        )
+        steps = self._steps.store(pipeline.me, position, pipeline.log_cursor, published, marker, under=self._publication_id)
+        stored = pipeline.run(steps)
         if not stored.mine:
             raise RelayFencedOff
         if not stored.done:

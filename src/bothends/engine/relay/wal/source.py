@@ -179,11 +179,8 @@ class WalSource(OutboxTableSource):
             super().before_renewal(now)
         # While streaming, skip the election unless the set of relays has changed: a leader stays the leader as long as it is
         # registered, and a relay's configured source never changes.
-        if (
-            not self.is_streaming
-            or self._relays_at_last_election != self.other_relays
-            or (self._announced_slot and not self._has_permanent_slot)
-        ):
+        relays_have_changed = self._relays_at_last_election != self.other_relays
+        if not self.is_streaming or relays_have_changed or (self._announced_slot and not self._has_permanent_slot):
             self._relays_at_last_election = self.other_relays if self.is_streaming else None
             self._elect_leader(now)
         if self.is_leader:
@@ -347,9 +344,8 @@ class WalSource(OutboxTableSource):
             except ReplicationFailed as refused:
                 slot_plan = plan(facts, keeps=self._has_permanent_slot, messages=self._reads_messages)
                 if self._pooled:
-                    slot_plan = RelaySourceDecision(
-                        "poll", f"{WalUnavailableReason.POOLED.text}: {' '.join(str(refused).split())}"
-                    )
+                    detail = " ".join(str(refused).split())
+                    slot_plan = RelaySourceDecision("poll", f"{WalUnavailableReason.POOLED.text}: {detail}")
                 _log.debug("log_not_read", reason=slot_plan.reason, error=refused)
         if slot_plan.action == "resume" and self._recreate_reason:
             slot_plan = slot_plan._replace(action="recreate", reason=self._recreate_reason)
@@ -466,9 +462,8 @@ class WalSource(OutboxTableSource):
             return  # held and delayed events may stay in flight
         if self._slot_snapshot is not None or self._reads_messages:
             # From here on, the stored position guarantees that every event before it has been settled.
-            stored: WalPositionSaveResult = self._run(
-                self._steps.store(self._me, self._position, None, 0, None, under=self._publication_id)
-            )
+            steps = self._steps.store(self._me, self._position, None, 0, None, under=self._publication_id)
+            stored: WalPositionSaveResult = self._run(steps)
             if not stored.mine:
                 raise RelayFencedOff
             if not stored.done:
@@ -514,9 +509,8 @@ class WalSource(OutboxTableSource):
         if retained is None or not over_budget(retained, budget_mb):
             return
         if self.is_leader:
-            self._fall_back_to_polling(
-                WalUnavailableReason.OVER_BUDGET.text.format(budget_mb), pause_s=BUDGET_PAUSE_S, announce=True
-            )
+            reason = WalUnavailableReason.OVER_BUDGET.text.format(budget_mb)
+            self._fall_back_to_polling(reason, pause_s=BUDGET_PAUSE_S, announce=True)
         if not drop_slot_over_budget(self._run, self._steps.slots, slot, retained):
             self._next_budget_check_at = now + BUDGET_PAUSE_S
 
