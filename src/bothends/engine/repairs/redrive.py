@@ -149,7 +149,7 @@ def _accepts_decision(effect: inbox_rows.ExternalCallState, verdict: UnknownEffe
 def _decide(admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, UnknownEffectDecision]) -> Steps[None]:
     for name, verdict in decisions.items():
         # With "repeat", the operator overrides the handler's own if_unknown=, which would hold the key again.
-        state = "completed" if verdict.verdict == "done" else "not_sent"
+        state: Literal["completed", "not_sent"] = "completed" if verdict.verdict == "done" else "not_sent"
         yield from inbox_rows.decide(admin, letter.inbox, name, state=state, verdict=verdict.verdict, result=verdict.result)
 
 
