@@ -107,7 +107,7 @@ def purge(
     keep_going: Callable[[], bool] = _always,
 ) -> None:
     """Purges one service's expired rows: inboxes, caller-supplied event ids, and history. ``keeps`` maps each consumer's full
-    name to its result of ``keep_of``. ``retentions`` is the result of ``retentions_beside``."""
+    name to its result of ``keep_of``. ``retentions`` is the result of ``retentions_sharing_tables``."""
     known = run(recorded(admin.table), connection)
 
     def remove(what: str, delete: _Delete) -> None:

@@ -13,7 +13,6 @@ from bothends.message import Record
 from bothends.service import Consumer, Service, name_of
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import coverage
-from bothends.stores import coverage as answered
 from bothends.stores.consumers import StoredConsumer, functions_of, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.coverage import NEVER, ConsumerCoveredPeriods, HandlerCoveragePeriod, TopicHandlerPeriods
@@ -123,17 +122,17 @@ class HandlerActivePeriodRecorder:
         if self._on_queues or not self._is_verifiable or not self._consumer.topics:
             return
         number = 0 if self._own_row is None else self._own_row.id
-        coverage = run(answered.answered(self._admin, number))
+        covered = run(coverage.answered(self._admin, number))
         handled_types = run(_read_handled_types(self._admin, number))
         try:
             for topic in self._consumer.topics:
-                if topic not in coverage.topics and not self._has_read_topic(topic):
+                if topic not in covered.topics and not self._has_read_topic(topic):
                     self._retention_starts[topic] = _read_retention_start(broker, topic)
                     continue
                 new = {
                     type_
                     for type_ in self._list_handled_types(topic)
-                    if not self._had_handler_until_now(coverage, topic, type_, handled_types)
+                    if not self._had_handler_until_now(covered, topic, type_, handled_types)
                 }
                 if new and (tail := _read_tail(broker, group, topic, new)) is not None:
                     self._tails[topic] = tail
@@ -144,26 +143,26 @@ class HandlerActivePeriodRecorder:
         """Stores the coverage period of each handler in each topic. Runs in the caller's transaction, under the registration's
         lock, and before the handlers of this start are recorded."""
         admin = self._admin
-        coverage = yield from answered.answered(admin, number)
+        covered = yield from coverage.answered(admin, number)
         handled_types = yield from _read_handled_types(admin, number)
-        for topic in sorted({*coverage.topics, *self._consumer.topics}):
+        for topic in sorted({*covered.topics, *self._consumer.topics}):
             functions = self._functions if topic in self._consumer.topics else {}
             reading = TopicHandlerPeriods({}, oldest=self._retention_starts.get(topic))
-            if topic in coverage.topics:
-                reading = coverage.without(topic, coverage.topics[topic].stretches.keys() - functions.keys())
+            if topic in covered.topics:
+                reading = covered.without(topic, covered.topics[topic].stretches.keys() - functions.keys())
             stretches = dict(reading.stretches)
             for type_ in functions:
-                stretches[type_] = yield from self._compute_period(coverage, topic, type_, handled_types)
+                stretches[type_] = yield from self._compute_period(covered, topic, type_, handled_types)
             reading = reading._replace(stretches=stretches, provable=self._is_verifiable)
-            if reading != coverage.topics.get(topic):
-                yield from answered.note_reading(admin, number, topic, reading)
+            if reading != covered.topics.get(topic):
+                yield from coverage.note_reading(admin, number, topic, reading)
             if topic in self._tails:
-                yield from answered.note_dropped(admin, number, self._tails[topic].names)
-            waited_for_position = topic in coverage.topics and not self._on_queues
+                yield from coverage.note_dropped(admin, number, self._tails[topic].names)
+            waited_for_position = topic in covered.topics and not self._on_queues
             if not waited_for_position and not all(
-                self._had_handler_until_now(coverage, topic, type_, handled_types) for type_ in functions
+                self._had_handler_until_now(covered, topic, type_, handled_types) for type_ in functions
             ):
-                yield from answered.verify_from_now(admin, number, topic)
+                yield from coverage.verify_from_now(admin, number, topic)
 
     def _has_read_topic(self, topic: str) -> bool:
         return self._own_row is not None and topic in self._own_row.topics
@@ -224,7 +223,7 @@ def _read_handled_types(admin: AdminSteps, consumer: int) -> Steps[set[str]]:
 def former_types(admin: AdminSteps, consumer: Consumer, number: int) -> Steps[dict[str, float]]:
     """Returns the event types that only another release of the consumer had a handler for, each with the time at which that
     handler was removed."""
-    record = yield from answered.answered(admin, number)
+    record = yield from coverage.answered(admin, number)
     removed_at = dict.fromkeys((yield from functions_of(admin, number)).keys() - consumer.handlers.keys(), NEVER)
     for topic in consumer.topics:
         removed_at |= record.ended(topic)
