@@ -14,7 +14,6 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Sequence
-from importlib import import_module
 from typing import Any
 
 from bench.shop import Sold, service
@@ -30,6 +29,8 @@ from bothends.engine.relay.settings import RelaySettings
 from bothends.engine.worker.events import BatchHandled
 from bothends.errors import BothendsError
 from bothends.features import wiring
+from bothends.features.lost_events import manifest_writer
+from bothends.features.lost_events.verifier import DeliveryVerifier
 from bothends.runtime.child import settle_memory
 from bothends.service import Consumer
 from bothends.stores import open_store
@@ -146,7 +147,7 @@ def relay(task: dict[str, Any], state: State, stop: threading.Event) -> None:
     store: Any = open_store(task["database"])
     keeps: dict[str, Any] = {"keeps": {"orders": 86_400.0}} if task.get("keep") else {}  # an older version has no such setting
     if keeps:
-        import_module("bothends.features.lost_events.manifest_writer").EVERY_S = 0.25  # type: ignore[attr-defined]
+        manifest_writer.EVERY_S = 0.25
     Relay(
         TimedStore(store, noted) if task.get("timed") else store,
         Stamped(broker, confirmed) if task.get("stamp") else broker,
@@ -249,7 +250,7 @@ def worker(task: dict[str, Any], state: State, stop: threading.Event) -> None:
     watching = threading.Thread(target=watch, daemon=True)
     watching.start()
     if task.get("verify"):
-        verifier = import_module("bothends.features.lost_events.verifier").Verifier(member, lambda: open_broker(task["broker"]))
+        verifier = DeliveryVerifier(member, lambda: open_broker(task["broker"]))
         threading.Thread(target=verifier.run, args=(stop, threading.Event()), daemon=True).start()
     member.run(stop, threading.Event())
     over.set()

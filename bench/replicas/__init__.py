@@ -20,7 +20,6 @@ import psycopg
 
 from bench import places
 from bench.children import ROOT, WAIT_S
-from bench.peers import fetching
 from bench.replicas.shape import DONE, Shape
 from bench.replicas.wire import Wire, wire
 from bench.timing import cpu_s
@@ -127,6 +126,9 @@ class Site:
         self._added = 0
         self._paths = [code, os.environ.get("PYTHONPATH"), ROOT]
         if contender in PEERS:
+            # Imported here, because workers of earlier releases load this package too, and cannot import ``bench.peers``.
+            from bench.peers import fetching
+
             self._paths.append(fetching.packages("consumers", _PINS))
 
     def _environment(self, url: str, settings: Mapping[str, object]) -> dict[str, str]:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import importlib
 import json
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +25,7 @@ from bench.sections import SECTIONS
 from bench.shop import BODY, backlog, publish, records, sales
 from bothends.stores import open_store
 from bothends.stores.schema import apply
+from tests.releases.listed import BY_VERSION
 from tests.waiting import HANG_S, until
 
 pytestmark = pytest.mark.durable
@@ -422,3 +425,11 @@ def test_the_files_of_an_event_are_those_from_its_add_to_its_commit(pg_database:
     names = files.files_of_one_event(pg_database)
     assert {"outbox.py", "engine/relay/pipeline.py", "engine/worker/slot.py", "stores/postgresql/inbox.py"} <= set(names)
     assert "engine/worker/registration.py" not in names, "it runs only at the start"
+
+
+@pytest.mark.history
+def test_the_release_that_deliveries_are_compared_with_can_load_the_application():
+    program = "import bothends, bench.replicas.shape; print(bothends.__file__)"
+    release = BY_VERSION["0.3.0"]
+    loaded = subprocess.check_output([sys.executable, "-c", program], cwd=children.ROOT, env=release.environment(), text=True)
+    assert loaded.startswith(str(release.tree()))
