@@ -94,7 +94,9 @@ class Network:
                         target.sendall(data)
         self.flows.wait()
         if not link.is_swallowed:
-            _hang_up(target)
+            # Go on receiving from the server. If it could not send the answers that a client has given up on during a stall, it
+            # would count that session as one that it has ended.
+            _hang_up(target, socket.SHUT_WR if target is link.server else socket.SHUT_RDWR)
 
     def _passes_request(self, link: _Link, data: bytes) -> bool:
         link.of_handler |= b"insert into effects" in data
@@ -111,6 +113,6 @@ class Network:
         return not link.is_swallowed
 
 
-def _hang_up(end: socket.socket) -> None:
+def _hang_up(end: socket.socket, how: int = socket.SHUT_RDWR) -> None:
     with contextlib.suppress(OSError):  # the other side was first
-        end.shutdown(socket.SHUT_RDWR)
+        end.shutdown(how)
