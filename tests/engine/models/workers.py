@@ -275,7 +275,10 @@ class Workers(Several):
         except OperatorCommandRefused:
             made = {"charge": decision("charge=repeat")}
             sent.calls_max += 1
-            answer = self._act(lambda admin: redrive(admin, letter, ACT, decisions=made))
+            try:
+                answer = self._act(lambda admin: redrive(admin, letter, ACT, decisions=made))
+            except OperatorCommandRefused as refusal:
+                raise AssertionError(f"an open dead letter cannot be redriven: {refusal}") from refusal
         if answer == "redriven":
             sent.failed, sent.discarded = 0, False
 
