@@ -28,6 +28,7 @@ NAMES = (
     "deliveries",
     "baseline",
     "tasks",
+    "celery_calls",
     "sagas",
     "footprint",
     "waiting",

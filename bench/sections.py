@@ -202,6 +202,26 @@ threads call the workflow, at READ COMMITTED. A saga sends each step as a comman
 messages pass outbox, broker and inbox for one order. Tuned, the three receivers have
 `concurrency=1`, and `transaction_s` is 0.5.
 """,
+    "celery_calls": """\
+## Celery with the outbox
+
+A Django process makes {calls} calls in each of {rounds} rounds, 20 ms apart and each after an INSERT. Celery {celery}
+runs them in a prefork worker, without a result backend. Each figure is a round's median, in milliseconds. All have their
+default settings.
+
+| | `delay()` in a transaction | `delay()` outside one | Until the task begins |
+|---|---|---|---|
+"""
+    + "".join(
+        f"| {name}, {server} | {{{broker}_{row}_delay_ms:spread}} | {{{broker}_{row}_alone_ms}} "
+        f"| {{{broker}_{row}_begin_ms}} |\n"
+        for broker, server in {"redis": "Redis", "rabbitmq": "RabbitMQ"}.items()
+        for row, name in {"plain": "Celery", "bothends": "bothends", "django_celery_outbox": "django-celery-outbox"}.items()
+    )
+    + """
+Plain Celery does not wait for RabbitMQ to confirm a call. While the broker refuses connections, the slowest of a new
+process's first ten calls takes {redis_down_ms} ms with bothends on Redis, and {rabbitmq_down_ms} ms on RabbitMQ.
+""",
     "tasks": """\
 ## Django's tasks, beside task queues
 

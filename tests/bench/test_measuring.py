@@ -190,6 +190,7 @@ GOALS = {
     "worker": [4, 8, 8, 2.5, 2.2],
     "enqueue": [1.1, 1.1, 1.08, 1.05],
     "tasks": [],
+    "celery_calls": [1.25, 1.25, 50, 200],
     "sagas": [],
     "urgent": [2],
     "limits": [1, 9, 3, 2, 60, 60],
@@ -221,6 +222,7 @@ SMALLER: dict[str, dict[str, Any]] = {
     "sagas": {},
     "urgent": {"BACKLOG_QUICK": 100},
     "limits": {},
+    "celery_calls": {},
     "failing_key": {"EVENTS_QUICK": 60, "KEYS": 20, "PACE": 50},
     "backlog": {"WAITING_QUICK": 3_000, "SMALL": 300},
     "growth": {"SIZES_QUICK": (0, 200), "HANDLED_QUICK": 20, "ADDED_QUICK": 5, "SMALL": 300},
@@ -270,7 +272,11 @@ def test_the_smallest_run_yields_what_is_documented(name: str, monkeypatch: pyte
         assert {f"{what}_{size}_us" for what in ("add", "relay", "handle") for size in (0, 200)} <= set(found["figures"])
     if name in ("footprint", "waiting", "rolling", "tasks", "sagas", "deliveries"):  # without the peers' rows
         assert "\n| bothends | " in page._filled(SECTIONS[name], found)
-    elif name in SECTIONS and name not in ("worker", "kill"):  # these two ran with fewer kinds than their tables have
+    elif name in SECTIONS and name not in (
+        "worker",
+        "kill",
+        "celery_calls",
+    ):  # these ran with fewer kinds than their tables have
         assert page._filled(SECTIONS[name], found).count("\n") == SECTIONS[name].count("\n")
     for row in found["series"].get("points", []):
         assert len(row) == len(found["series"]["columns"])

@@ -14,6 +14,7 @@ from bothends.stores.common.leases import broker_stamp
 from bothends.stores.coverage import note_recovery
 from bothends.stores.meta import BROKER
 from bothends.stores.operations.outbox_counts import relay_processes
+from bothends.stores.second_broker import split_mark
 from bothends.stores.steps import Steps
 
 
@@ -34,9 +35,10 @@ def adopt(database: AdminDatabase, broker: Broker, actor: AuditActor) -> bool:
 
 def _adopt(database: AdminDatabase, stamp: str, actor: AuditActor) -> Steps[bool]:
     leases = database.store.relay.leases
-    if (before := (yield from leases.recorded(BROKER))) in (None, stamp):
+    mark, before = split_mark((yield from leases.recorded(BROKER)) or "")
+    if before in ("", stamp):
         return False
-    yield from leases.restamp(BROKER, stamp)
+    yield from leases.restamp(BROKER, mark + stamp)
     yield from audit(database.store.admin, actor, "topics recover", database.name, {"before": before, "now": stamp})
     return True
 

@@ -11,7 +11,7 @@ from bothends.admin.status_types import DeadLetterCounts
 from bothends.base.config.settings import EXAMPLES, seconds_of
 from bothends.core.begun import failed_runs
 from bothends.core.display import users_line
-from bothends.core.message_names import TASK_TYPE, is_cause_of
+from bothends.core.message_names import is_cause_of
 from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
 from bothends.engine.repairs.dead_letters import DeadLetterFilter, selection_of
 from bothends.engine.repairs.errors import OperatorTargetNotFound
@@ -68,7 +68,7 @@ def _example(admin: AdminSteps, cause: DeadLetterCauseKey, wanted: DeadLetterSel
     if name != letter.type and not is_cause_of(cause.fingerprint, name):  # stored by an earlier release, or skipped
         names = yield from cause_rows.names_in(admin, cause, wanted, _COMPARED_MAX + 1)
         if len(names) > _COMPARED_MAX or any(other != name for other in names):
-            name = TASK_TYPE
+            name = letter.type
     until_s = letter.hold_until_s
     return {
         "example": letter.id,

@@ -2,7 +2,7 @@
 
 import ast
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
 from pathlib import Path
 from typing import NamedTuple
@@ -153,7 +153,7 @@ def _default_of(service: Service) -> str:
     return f"{service.name}.events"
 
 
-def uses(service: Service, waiting: Mapping[str, int], others: Iterable[Service] = ()) -> dict[str, TopicUsage]:
+def uses(service: Service, waiting: Mapping[str, int], others: Sequence[Service] = ()) -> dict[str, TopicUsage]:
     """Returns a service's topics with their usage: those that the code declares, those of waiting events, and the default
     topic, in this order.
 
@@ -168,7 +168,10 @@ def uses(service: Service, waiting: Mapping[str, int], others: Iterable[Service]
         usages.setdefault(named or default, TopicUsage(type_, True))
         usages |= {name: TopicUsage(by, True) for name, by in _manifests_of(service, named or default).items()}
     topics_of_others = {topic for other in others for topic in (_default_of(other), *declared(other))}
+    second_brokers = [owner.second_broker for owner in (service, *others) if owner.second_broker is not None]
     for topic, count in sorted(waiting.items()):
+        if topic not in usages and any(second.has_topic(topic) for second in second_brokers):
+            continue
         if topic in usages or topic == default or topic not in topics_of_others:
             before = usages[topic].by if topic in usages else None
             usages[topic] = TopicUsage(_joined(before, amount(count, "waiting event")), True)
@@ -200,6 +203,9 @@ def declared(service: Service) -> dict[str, str]:
         topic = event_topic or _default_of(service)
         users[topic] = _joined(users.get(topic), type_)
         users |= _manifests_of(service, topic)
+    if not users and service.second_broker is not None and service.broker:
+        # A database becomes a broker with its first topic. Until then the relay would wait, and with it all Celery calls.
+        users[_default_of(service)] = "events without a topic, if there will be any"
     return users
 
 
@@ -216,9 +222,9 @@ def partitions_of(topic: str, usual: int) -> int:
 
 
 def needs_broker(service: Service) -> bool:
-    """Returns whether a service needs a broker. It does not if it has only scheduled jobs, and its code declares no event."""
-    has_only_jobs = bool(service.consumers) and all(consumer.schedule is not None for consumer in service.consumers.values())
-    return not has_only_jobs or bool(declared(service))
+    """Returns whether a service needs a broker. It does not if it only has jobs or Celery, and its code declares no event."""
+    reads_nothing = bool(service.consumers) and not any(consumer.reads_broker for consumer in service.consumers.values())
+    return not reads_nothing or bool(declared(service))
 
 
 def known_events(service: Service) -> list[EventType]:
@@ -241,7 +247,7 @@ def modules_of(service: Service) -> set[str]:
         if any(value is service for value in list(getattr(module, "__dict__", {}).values()))
     )
     # Django's app holds the service too. With it, each start of a worker would search all of bothends for events.
-    return {name for name in names if not name.startswith("bothends.django.")}
+    return {name for name in names if not name.startswith(("bothends.django.", "bothends.celery."))}
 
 
 def _events(names: Iterable[str]) -> list[EventType]:

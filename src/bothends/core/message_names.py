@@ -1,7 +1,7 @@
-"""Decides the display name of a message: its event type, or the task's name if it is a call of a Django task.
+"""Decides the display name of a message: its event type, or the task's name if it is a call of a Django or Celery task.
 
-All tasks share one type, since a worker ignores types that it does not know. The task's name is in the message's subject. The
-subjects of other events are often ids, and are never used as a name.
+All tasks of one kind share one type, since a worker ignores types that it does not know. The task's name is in the message's
+subject. The subjects of other events are often ids, and are never used as a name.
 """
 
 import hashlib
@@ -10,6 +10,10 @@ from functools import lru_cache
 from bothends.message import Message
 
 TASK_TYPE = "django.task"
+CELERY_TASK_TYPE = "celery.task"
+TASK_TYPES = (TASK_TYPE, CELERY_TASK_TYPE)
+CELERY_TOPICS = "celery."
+"""The prefix of the topics under which Celery calls wait in the outbox."""
 SUBTYPE_LABEL = "task"
 """What logs and findings call a subtype."""
 NAME_MAX = 200
@@ -29,17 +33,17 @@ def name_from(type: str, subject: str | None) -> str:
 
 
 def has_subtypes(type: str) -> bool:
-    return type == TASK_TYPE
+    return type in TASK_TYPES
 
 
 def subtype_of(message: Message | None) -> str | None:
     """Returns the *subtype* of a message whose type stands for many kinds of work: the name of the task that it calls. Returns
     None for any other message."""
-    return None if message is None or message.type != TASK_TYPE else task_from(message.type, message.subject)
+    return None if message is None or message.type not in TASK_TYPES else task_from(message.type, message.subject)
 
 
 def task_from(type: str, subject: str | None) -> str | None:
-    return subject if type == TASK_TYPE and subject and is_task_name(subject) else None
+    return subject if type in TASK_TYPES and subject and is_task_name(subject) else None
 
 
 def cause_of_subtype(fingerprint: str, task: str | None) -> str:

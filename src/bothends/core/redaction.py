@@ -34,7 +34,7 @@ _BASE64 = re.compile(r"base64:((?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}[A-Za-z0-
 """The form in which commands and pages show a header that is no printable text."""
 _MARK = "[redacted"
 _TASK_FIELDS = {"task", "args", "kwargs"}
-"""Each call of one of Django's tasks has these fields. Among others it may have ``arg_names``, the parameters that take
+"""Each call of a Django or Celery task has these fields. Among others it may have ``arg_names``, the parameters that take
 ``args``; the last takes all further ones."""
 
 
@@ -250,6 +250,8 @@ def _values(body: bytes, *, any_size: bool = False) -> list[_JsonLeafValue] | No
             if names is not None and path[:1] == ("args",):
                 keyword = ("kwargs", names[min(position, len(names) - 1)], *path[1:]) if names and position >= 0 else ()
                 value = value._replace(as_keyword=keyword)
+            elif names is not None and path[:1] == ("options",) and "args" in path:  # of a Celery task that is to follow
+                value = value._replace(as_keyword=())
             values.append(value)
     return values if names is None else [value for value in values if not (names and value.path == ("arg_names",))]
 

@@ -5,7 +5,7 @@ from functools import partial
 from django.apps import AppConfig
 from django.core.checks import Tags, register
 from django.db.models.signals import post_migrate
-from django.utils.module_loading import autodiscover_modules
+from django.utils.module_loading import autodiscover_modules, import_string
 
 from bothends.errors import ConfigError, reword_hints
 
@@ -31,4 +31,12 @@ class BothendsConfig(AppConfig):
         reword_hints(partial(for_manage_py, configured().service, configured().alias))
         post_migrate.connect(tables.create_without_migrations, sender=self)
         tasks.declare_queues()
+        if (path := configured().celery) is not None:
+            try:
+                app = import_string(path.replace(":", "."))
+            except ImportError as error:
+                fix = "give the dotted path of the Celery application, such as 'shop.celery.app'"
+                raise ConfigError(f"BOTHENDS['CELERY'] cannot be imported ({error}); {fix}") from error
+            # Loaded by name, like a broker's adapter: nothing in the package depends on Celery.
+            import_string("bothends.celery.install")(app, project_service())
         autodiscover_modules("handlers")

@@ -19,7 +19,7 @@ from bothends.errors import ConfigError
 from bothends.service import Service
 from bothends.stores.django_connections import own_broker, url_of
 
-_KEYS = {"SERVICE": str, "DATABASE": str, "BROKER": str, "OPTIONS": Mapping}
+_KEYS = {"SERVICE": str, "DATABASE": str, "BROKER": str, "CELERY": str, "OPTIONS": Mapping}
 _OPTIONS = inspect.signature(Service).parameters.keys() - {"name", "database", "broker", "session_factory"}
 
 
@@ -31,6 +31,8 @@ class BothendsDjangoSettings(NamedTuple):
     broker: str | None
     options: Mapping[str, Any]
     """Further arguments of Service."""
+    celery: str | None = None
+    """The dotted path of the project's Celery application."""
 
 
 @cache
@@ -49,6 +51,7 @@ def configured() -> BothendsDjangoSettings:
         setting.get("DATABASE") or DEFAULT_DB_ALIAS,
         setting.get("BROKER") or None,
         setting.get("OPTIONS") or {},
+        setting.get("CELERY") or None,
     )
     if parsed.alias not in settings.DATABASES:
         raise ConfigError(f"BOTHENDS['DATABASE'] is no alias of DATABASES; give one of {', '.join(settings.DATABASES)}")

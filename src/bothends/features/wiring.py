@@ -87,7 +87,7 @@ def policy_of(consumer: Consumer) -> ConsumerPolicy:
         may_repeat_runs=not consumer.at_most_once,
         acknowledges_first=consumer.at_most_once,
         keys_are_independent=consumer.saga is None,  # any two records of a saga may concern the same instance
-        reads_broker=consumer.schedule is None,
+        reads_broker=consumer.reads_broker,
     )
 
 

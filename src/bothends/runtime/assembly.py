@@ -22,6 +22,7 @@ from bothends.base.system.runtime_dir import GroupMemberNumberLock, directory
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, queues_for
 from bothends.brokers.database import DatabaseBroker
+from bothends.brokers.second_broker import SecondBroker
 from bothends.core.capacity import ParkedMessageLimits
 from bothends.core.thread_context import empty_context
 from bothends.engine.relay import Relay
@@ -223,10 +224,14 @@ class RelayAndWorkerBuilder:
             for service in outbox.services
             if self._app.settings[service.name].broker_url or needs_broker(service)
         ]
-        if not publishing:
+        second_brokers = [service.second_broker for service in outbox.services if service.second_broker is not None]
+        if len(second_brokers) > 1:
+            raise ConfigError(f"the services {outbox.name} share one outbox, so only one of them can have a Celery application")
+        second = next(iter(second_brokers), None)
+        if not publishing and second is None:
             _log.info("no_broker", outbox=outbox.name, effect="its jobs run; events that are added wait in the outbox")
             return RelayOrWorkerRunHandle(f"relay {outbox.name}", _idle)
-        settings = publishing[0]
+        settings = publishing[0] if publishing else outbox.settings
         urls = set(map(need_broker, publishing))
         if len(urls) > 1:
             shown = ", ".join(sorted(map(mask, urls)))
@@ -234,7 +239,8 @@ class RelayAndWorkerBuilder:
         registries = {self._app.settings[service.name].registry_url for service in outbox.services} - {None}
         if len(registries) > 1:
             raise ConfigError(f"the services {outbox.name} share one outbox but differ in registry_url; give them one")
-        broker = self.broker(settings)
+        # A broker in memory has no topics. So if a service without a broker adds an event after all, the relay holds it.
+        broker = self.broker(settings) if publishing else open_broker("memory://no-broker")
         relay = Relay(
             self.store(settings, outbox.schema),
             broker,
@@ -244,7 +250,7 @@ class RelayAndWorkerBuilder:
                 keeps=_keeps(outbox.services),
                 lease_s=settings.lease_s,
                 renew_s=settings.lease_s / 4,
-                batch_max=settings.relay_batch_max,
+                batch_max=min(settings.relay_batch_max, second.batch_max) if second else settings.relay_batch_max,
                 source=outbox.source,
                 wal_budget_mb=settings.wal_budget_mb,
                 poll_busy_s=settings.poll_busy_s,
@@ -252,23 +258,26 @@ class RelayAndWorkerBuilder:
                 adopt=bool(assignment.get("adopt")),
                 count_topics=self._meter is not None,
                 runtime_dir=settings.runtime_dir,
+                second_broker=second,
+                has_own_broker=bool(publishing),
                 registry=ConfluentRegistryClient(next(iter(registries), None)),
             ),
-            observe=self._observer(broker, settings),
+            observe=self._observer(broker, settings, second) if publishing else self._observe,
             hooks=wiring.relay_hooks,
         )
         if self._meter is not None:
             self._meter.relay([topic for service in outbox.services for topic in declared(service)])
-        return self._component(f"relay {outbox.name}", relay, assignment, settings)
+        return self._component(f"relay {outbox.name}", relay, assignment, settings if publishing else None)
 
-    def _observer(self, broker: Broker, settings: Settings) -> Callable[[object], None]:
+    def _observer(self, broker: Broker, settings: Settings, second: SecondBroker | None) -> Callable[[object], None]:
         """Returns the relay's ``observe`` callback. With ``create_topics`` (for development) the callback also creates the
         topics that the relay finds missing, since some topics are named only in a call of ``add``."""
         requested: set[str] = set()
 
         def create(topic: str) -> None:
             try:
-                _create_topic(broker, topic, settings)
+                if second is None or not second.has_topic(topic):
+                    _create_topic(broker, topic, settings)
             except Exception as error:
                 requested.discard(topic)
                 _log.warning("topic_not_created", topic=topic, error=error)
@@ -293,8 +302,8 @@ class RelayAndWorkerBuilder:
         settings = self._app.settings[consumer.service.name]
         by_message = need_source(settings) == "message"
         store = self.store(settings, consumer.service.schema)
-        # A job never calls its broker, so it needs no URL.
-        broker = self.broker(settings).grouped(store) if consumer.schedule is None else open_broker("memory://jobs")
+        # A consumer that never calls its broker, such as a job, needs no URL.
+        broker = self.broker(settings).grouped(store) if consumer.reads_broker else open_broker("memory://jobs")
         timed = None if self._meter is None else self._meter.worker(self._group(consumer), consumer)
         if self._replacement is not None:
             timed = self._replacement.counting(self._group(consumer), timed)
@@ -321,12 +330,12 @@ class RelayAndWorkerBuilder:
             features=wiring,
             host=self.host(settings, consumer.service.schema),
         )
-        broker_of = settings if consumer.schedule is None else None
+        broker_of = settings if consumer.reads_broker else None
         component = self._component(f"worker {worker.group}", worker, assignment, broker_of)
         component.problem = worker.problem
         if self._replacement is not None:
             self._replacement.add(worker, component)
-        if consumer.schedule is not None:
+        if not consumer.reads_broker:
             return [component]
         url = need_broker(settings)
         open_own = None if self._shared_broker(settings) else partial(open_broker, url)

@@ -52,6 +52,7 @@ if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncSession
     from sqlalchemy.orm import Session
 
+    from bothends.brokers.second_broker import SecondBroker
     from bothends.core.schedule import JobSchedule
     from bothends.message import Message
     from bothends.service.sagas.definition import SagaDefinition
@@ -115,7 +116,7 @@ class Consumer:
     commands: list[str] = field(default_factory=list)
     """The types of the commands that it receives."""
     built_in: bool = False
-    """True for the consumer that stores replies."""
+    """True for the consumers that bothends declares: for replies, and for failed Celery tasks."""
     fed_by_service: bool = False
     """True for a queue of Django's tasks: its own service publishes to its topic, which no event class names."""
     find_cancelled: Callable[[AdminSteps, Sequence[Message]], Steps[dict[tuple[str, str], Handler]]] | None = None
@@ -143,6 +144,11 @@ class Consumer:
     def is_bare(self) -> bool:
         """Whether this consumer's handlers run without the service's middleware and SQLAlchemy sessions."""
         return self.built_in or self.saga is not None
+
+    @property
+    def reads_broker(self) -> bool:
+        """False for a job, and for the consumer that only has the dead letters of Celery tasks."""
+        return self.schedule is None and not (self.built_in and self.declared_topics == ())
 
     @property
     def reads_bands(self) -> bool:
@@ -377,6 +383,8 @@ class Service:
         self.session_factory = session_factory
         self.orm: Callable[[Consumer], object] | None = None
         """Makes the ``OrmAdapter`` for one connection of a consumer. ``bothends.django`` sets it."""
+        self.second_broker: SecondBroker | None = None
+        """Where relays publish the calls of Celery tasks. ``bothends.celery.install`` sets it."""
         self.include = names_of(include)
         self.lifespan = lifespan
         self.middleware = middleware

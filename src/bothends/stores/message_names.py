@@ -12,7 +12,7 @@ from typing import Any, Literal
 import msgspec
 
 from bothends.base.codecs.cloudevents import unpack_attributes
-from bothends.core.message_names import TASK_TYPE, name_from
+from bothends.core.message_names import TASK_TYPE, TASK_TYPES, name_from
 from bothends.stores.dialect import AdminSteps, SqlBuilder
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
@@ -29,7 +29,7 @@ def of_task(column: Column, table: str = "") -> str:
     """Returns an SQL expression for the ``stored`` argument of ``name_in``: ``column`` for rows of task calls, and null for
     other rows."""
     at = f"{table}." if table else ""
-    return f"case when {at}type = '{TASK_TYPE}' then {at}{column} end"
+    return f"case when {at}type in {TASK_TYPES} then {at}{column} end"
 
 
 def name_in(type: str, stored: str | bytes | memoryview | None) -> str:
@@ -52,7 +52,7 @@ def is_named(admin: AdminSteps, name: str, column: Column, table: str = "") -> t
         return f"{at}type = :name", {"name": name}
     # Both forms end with the name, or begin with its length, so no longer name matches.
     packed = msgspec.msgpack.encode((_HEADER, name.encode())) if column == "headers" else f'"subject":"{name}"'
-    called = f"{at}type = '{TASK_TYPE}' and {admin.contains(f'{at}{column}', 'packed_name')}"
+    called = f"{at}type in {TASK_TYPES} and {admin.contains(f'{at}{column}', 'packed_name')}"
     return f"({at}type = :name or {called})", {"name": name, "packed_name": packed}
 
 

@@ -27,7 +27,9 @@ from bothends.stores.contract import RelaySteps
 from bothends.stores.faults import fault_of
 from bothends.stores.meta import BROKER, IDENTITY
 from bothends.stores.restores import DatabaseRestoreRecord
+from bothends.stores.second_broker import mark_for_relay, split_mark
 from bothends.stores.steps import SqlExecutor, run
+from bothends.stores.transactions import in_transaction
 from bothends.stores.troubles import OUTBOX, ServerErrorHealthReporter, clear_stops, note_stop
 from bothends.telemetry import logs, outages
 
@@ -211,18 +213,29 @@ class Relay:
 
     def _check_broker_identity(self, steps: RelaySteps, connection: Connection) -> None:
         """Records the broker of this outbox. Raises ConfigError if another one is on record, unless ``adopt`` is set."""
-        current_broker = broker_stamp(self._broker.url, self._broker.cluster_id())
+        second = self._settings.second_broker
+        current = broker_stamp(self._broker.url, self._broker.cluster_id()) if self._settings.has_own_broker else ""
         outages.back(self._broker.url, self._name)
-        recorded = run(steps.leases.stamp(BROKER, current_broker), steps.executor(connection))
-        if recorded == current_broker:
-            return
-        scheme, _, cluster = str(recorded).partition(":")
-        had_id = getattr(self._broker, "had_cluster_id", None)  # RabbitMQ's nodes each have a name of their own
-        if had_id is not None and current_broker.startswith(f"{scheme}:") and had_id(cluster):
-            return
-        if not self._settings.adopt:
+        recorded = run(steps.leases.stamp(BROKER, current), steps.executor(connection))
+        mark, own_broker = split_mark(recorded)
+        if mark and second is None and not self._settings.adopt:
             raise ConfigError(
-                f"the outbox in this database belongs to broker {recorded}, this relay publishes to {current_broker}: give the "
-                "right broker URL, or --adopt to move the outbox to this broker"
+                f"the outbox in this database has calls for {mark[:-1]}, which this relay cannot publish: start it with an "
+                f"application that has the {mark[:-1]} set-up, or with --adopt if that was removed and no calls wait"
             )
-        run(steps.leases.restamp(BROKER, current_broker), connection)
+        if not own_broker or (current and not self._is_same_broker(own_broker, current)):
+            if own_broker and not self._settings.adopt:
+                raise ConfigError(
+                    f"the outbox in this database belongs to broker {own_broker}, this relay publishes to {current}: give the "
+                    "right broker URL, or --adopt to move the outbox to this broker"
+                )
+            own_broker = current
+        if second is not None and recorded != f"{second.name}+{own_broker}":
+            in_transaction(connection, partial(mark_for_relay, self._store, second.name, own_broker, was_marked=bool(mark)))
+        elif second is None and recorded != own_broker:
+            run(steps.leases.restamp(BROKER, own_broker), connection)
+
+    def _is_same_broker(self, recorded: str, current: str) -> bool:
+        scheme, _, cluster = recorded.partition(":")
+        had_id = getattr(self._broker, "had_cluster_id", None)  # RabbitMQ's nodes each have a name of their own
+        return recorded == current or (had_id is not None and current.startswith(f"{scheme}:") and had_id(cluster))

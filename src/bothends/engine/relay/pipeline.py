@@ -9,10 +9,12 @@ from __future__ import annotations
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import takewhile
 from typing import TYPE_CHECKING, Literal, TypeVar
 
 from bothends.brokers.contract import BatchReport, Broker, Checked, Publisher
+from bothends.brokers.second_broker import TwoBrokerPublisher
 from bothends.core.backoff import BrokerCircuitBreaker
 from bothends.core.error_texts import uncut
 from bothends.core.relay_rules import BLOCKED, DELAYED, TOO_LARGE, UNREADABLE, OutboxCursor, RelayCheckpoint, newest
@@ -153,7 +155,9 @@ class PublishPipeline:
             self.run(self._receipts.store_before_settling())
 
     def new_publisher(self, name: str) -> Publisher:
-        publisher = self.broker.publisher(name)
+        second = self.settings.second_broker
+        open_publisher = partial(self.broker.publisher, name)
+        publisher = open_publisher() if second is None else TwoBrokerPublisher(open_publisher, second)
         registry = self.settings.registry
         if registry is not None:
             publisher = SchemaIdPublisher(publisher, registry, self._renew_lease)

@@ -161,6 +161,9 @@ class HeldEventPublisher:
 
     def check_topic(self, topic: str) -> PublishError | None:
         """Asks the broker whether a topic is usable. If the topic or the broker is not, records the error and returns it."""
+        second = self._pipeline.settings.second_broker
+        if second is not None and second.has_topic(topic):
+            return None  # only sending a record can tell
         try:
             state = self._broker.topic(topic, BROKER_TIMEOUT_S)
         except PublishError as error:

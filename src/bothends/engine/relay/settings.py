@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 
 from bothends.base.config.settings import Source
 from bothends.base.registry import ConfluentRegistryClient
+from bothends.brokers.second_broker import SecondBroker
 from bothends.core.retry import Retry
 from bothends.engine.relay.records import SOURCE, Row, is_resent
 from bothends.stores.contract import RelayLeaseSteps
@@ -46,6 +47,9 @@ class RelaySettings:
     registry: ConfluentRegistryClient | None = None
     """The schema registry that assigns ids to schemas. With None, as in the test kit, each record carries its schema in a
     header."""
+    second_broker: SecondBroker | None = None
+    has_own_broker: bool = True
+    """False if the service only has the second broker. The relay is then given an empty one, which it does not record."""
     keeps: Mapping[str, float | None] = field(default_factory=dict)
     """The seconds for which this application's services keep published events, by source. None: not at all."""
 

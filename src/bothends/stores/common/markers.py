@@ -92,6 +92,13 @@ class StandaloneInboxSteps:
         )
         return bool(changed.rows)
 
+    def consumer_number(self, key: StandaloneInboxKey) -> Steps[int]:
+        """Returns the number of the consumer's row, and creates the row if there is none. Runs in the caller's transaction."""
+        if not (yield from self._find(key)):
+            yield from self._register(key)
+        group = self._where(key)["group"]
+        return int((yield self._admin.sql("select id from {s}.consumers where group_name = :group", group=group)).rows[0][0])
+
     def lock_consumer(self, name: str) -> Steps[None]:
         """Takes a lock that keeps ``add`` from creating this consumer's row while a worker creates one with a group prefix.
         Runs in the caller's transaction."""

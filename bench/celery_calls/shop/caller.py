@@ -1,0 +1,29 @@
+"""For each line ``[calls, pause_s, in_transaction]`` of its input, makes the calls and prints how long each ``delay()``
+took."""
+
+import json
+import sys
+import time
+from contextlib import nullcontext
+
+import django
+from django.core.management import call_command
+from django.db import connection, transaction
+
+django.setup()
+from shop.tasks import begin  # noqa: E402
+
+call_command("migrate", verbosity=0)
+connection.cursor().execute("create table if not exists orders (id serial primary key)")
+print("ready", flush=True)
+for line in sys.stdin:
+    calls, pause_s, in_transaction = json.loads(line)
+    took_s = []
+    for _ in range(calls):
+        with transaction.atomic() if in_transaction else nullcontext():
+            connection.cursor().execute("insert into orders default values")
+            began = time.monotonic()
+            begin.delay(began)
+            took_s.append(time.monotonic() - began)
+        time.sleep(pause_s)
+    print(json.dumps(took_s), flush=True)

@@ -1,0 +1,115 @@
+"""Defines how a Celery call is stored in the outbox: as the finished messages that Celery would have given to kombu."""
+
+import re
+import time
+import uuid
+from collections.abc import Iterable
+from typing import Any
+
+import msgspec
+from kombu import Exchange, Queue, binding, compression, serialization
+from kombu.utils import json
+
+from bothends.base.events import TOPIC_MAX
+from bothends.base.ids import uuid7
+from bothends.core.message_names import CELERY_TOPICS
+from bothends.errors import InvalidEvent
+
+CALL_HEADER = "bothends_call"
+"""The header with the id of the call. All copies of a message have the same."""
+PUBLISH_HEADER = "bothends_publish"
+"""The header that differs each time a call is published. A redelivery by the broker leaves it unchanged."""
+_OPTIONS_OF_THE_CLIENT = ("retry", "retry_policy", "timeout", "confirm_timeout")
+_NOT_IN_TOPICS = re.compile(r"[^A-Za-z0-9._-]")
+
+
+class StoredKombuMessage(msgspec.Struct, array_like=True):
+    """The arguments of one call of kombu's ``Producer.publish``, with the body serialized and compressed."""
+
+    body: bytes
+    options: str
+    """JSON, as kombu writes it: the routing, headers and properties, and the queues and exchanges to declare."""
+    expires_at: float | None
+    """In Unix seconds, so that the time in the outbox counts towards ``expires``."""
+
+
+class StoredCeleryCall(msgspec.Struct, array_like=True):
+    """One call of a task: its message, followed by the event ``task-sent`` if the application sends those."""
+
+    id: str
+    task: str
+    queue: str
+    messages: list[StoredKombuMessage]
+
+    @property
+    def topic(self) -> str:
+        """The relay holds back and counts records by topic. With a topic for each queue and task, a full queue delays no other,
+        and ``status`` shows the waiting calls by the name of their task."""
+        return _NOT_IN_TOPICS.sub("_", f"{CELERY_TOPICS}{self.queue}.{self.task}")[:TOPIC_MAX]
+
+
+encode_call = msgspec.msgpack.Encoder().encode
+decode_call = msgspec.msgpack.Decoder(StoredCeleryCall).decode
+
+
+class RecordingProducer:
+    """Stands in for kombu's ``Producer`` while Celery sends a call, and records the messages instead of publishing them."""
+
+    def __init__(self, producer: Any, task: str) -> None:
+        self._producer = producer
+        self.call = StoredCeleryCall(uuid7(), task, "", [])
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._producer, name)
+
+    def publish(self, body: Any, *, declare: Iterable[Any] | None = None, **options: Any) -> None:
+        content_type, encoding, data = serialization.dumps(body, serializer=options.pop("serializer", None))
+        data = data.encode(encoding) if isinstance(data, str) else data
+        headers = dict(options.get("headers") or {})
+        if method := options.pop("compression", None):
+            data, headers["compression"] = compression.compress(data, method)
+        for name in _OPTIONS_OF_THE_CLIENT:
+            options.pop(name, None)
+        expiration = options.pop("expiration", None)
+        exchange = getattr(options.get("exchange"), "name", options.get("exchange"))
+        entities = list(declare or ())
+        queues = [entity for entity in entities if isinstance(entity, Queue)]
+        if not self.call.messages:
+            self.call.queue = queues[0].name if queues else exchange or options.get("routing_key") or ""
+        options |= {
+            "exchange": exchange,
+            "headers": headers,
+            "content_type": content_type,
+            "content_encoding": encoding,
+            "queues": [queue.as_dict(recurse=True) for queue in queues],
+            "exchanges": [entity.as_dict(recurse=True) for entity in entities if isinstance(entity, Exchange)],
+        }
+        try:
+            text = json.dumps(options)
+        except (TypeError, ValueError) as error:
+            raise InvalidEvent(
+                f"{self.call.task}: an option or header cannot be stored ({error}); remove it, or pass outbox=False"
+            ) from error
+        expires_at = None if expiration is None else time.time() + float(expiration)
+        self.call.messages.append(StoredKombuMessage(data, text, expires_at))
+
+
+def publish_arguments(call: StoredCeleryCall) -> list[dict[str, Any]]:
+    """Returns the keyword arguments of ``Producer.publish`` for each message of a call."""
+    publishes = []
+    for message in call.messages:
+        options = json.loads(message.options)
+        declare = [*map(_queue_of, options.pop("queues")), *map(_exchange_of, options.pop("exchanges"))]
+        expiration = None if message.expires_at is None else max(0.0, message.expires_at - time.time())
+        publishes.append(options | {"body": message.body, "declare": declare, "expiration": expiration})
+    publishes[0]["headers"] |= {CALL_HEADER: call.id, PUBLISH_HEADER: uuid.uuid4().hex}
+    return publishes
+
+
+def _exchange_of(fields: dict[str, Any] | None) -> Any:
+    return Exchange(**fields) if fields else None
+
+
+def _queue_of(fields: dict[str, Any]) -> Any:
+    bindings = [binding(**bound | {"exchange": _exchange_of(bound["exchange"])}) for bound in fields["bindings"] or ()]
+    return Queue(**fields | {"exchange": _exchange_of(fields["exchange"]), "bindings": bindings})

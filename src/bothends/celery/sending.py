@@ -1,0 +1,192 @@
+"""Decides where a Celery call goes: into the caller's transaction, into a transaction of its own, or straight to the broker.
+
+Every call passes ``app.amqp.send_task_message``, after Celery has routed it. That includes ``send_task``, canvas and beat, and
+excludes remote control.
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import cached_property, partial, wraps
+from typing import Any
+
+from celery.result import AsyncResult, ResultSet
+
+from bothends.celery.calls import CALL_HEADER, PUBLISH_HEADER, RecordingProducer, StoredCeleryCall, publish_arguments
+from bothends.celery.database import CeleryDatabase
+from bothends.celery.transactions import CallerTransactions
+from bothends.errors import EffectNotAllowed, InvalidEvent, StoreUnavailable
+from bothends.telemetry import logs
+
+RETRIES: ContextVar[list[StoredCeleryCall] | None] = ContextVar("bothends_celery_retries", default=None)
+"""While an ``InboxTask`` runs, collects its retries, which it commits even though its own writes are rolled back."""
+_IS_REPLACING = ContextVar("bothends_celery_replacing", default=False)
+IS_FOR_COMMIT = ContextVar("bothends_celery_on_commit", default=False)
+"""While this is set, even a call that bypasses the outbox waits for the commit."""
+_WARNINGS_MAX = 1_000
+_LOST_IN_A_CRASH = "a crash right after the commit loses the call"
+_log = logs.get("celery")
+
+
+class CeleryCallSender:
+    """Sends the calls of one Celery application."""
+
+    def __init__(self, app: Any, database: CeleryDatabase, transactions: CallerTransactions) -> None:
+        self.app = app
+        self.database = database
+        self.transactions = transactions
+        self._warned: set[tuple[str, ...]] = set()
+
+    @cached_property
+    def _broker(self) -> Any:
+        return self.app.connection_for_write()  # never connected: it only holds the parsed URL
+
+    def is_active(self) -> bool:
+        """Returns False in the application's own tests. No relay runs there, so calls take their usual way."""
+        return not (self.app.conf.task_always_eager or self._broker.transport_cls == "memory" or self.transactions.is_testing())
+
+    def send(
+        self, plain: Callable[..., Any], producer: Any, name: str, message: Any, outbox: bool = True, **options: Any
+    ) -> Any:
+        """Takes the place of ``send_task_message``, which is ``plain``."""
+        if headers := options.get("headers"):  # a retry copies the headers of the message that is running
+            options["headers"] = {key: value for key, value in headers.items() if key not in (CALL_HEADER, PUBLISH_HEADER)}
+        task_id = message.headers.get("id") or message.properties.get("correlation_id")
+        running = self.app.current_worker_task
+        is_retry = running is not None and running.request.id == task_id and not _IS_REPLACING.get()
+        retries = RETRIES.get()
+        # ``retry()`` and ``replace()`` raise after they have sent. If an ordinary task calls them inside its own ``atomic()``,
+        # that exception would roll the new message back, and the task would end without a trace.
+        ends_by_raising = (is_retry or _IS_REPLACING.get()) and retries is None
+        elsewhere = producer.connection if _address_of(producer.connection) != _address_of(self._broker) else None
+        bypasses = not outbox or elsewhere is not None
+        if not self.is_active() or ends_by_raising or (bypasses and not IS_FOR_COMMIT.get()):
+            return plain(producer, name, message, **options)
+        recorder = RecordingProducer(producer, name)
+        plain(recorder, name, message, **options)
+        if bypasses:
+            self.transactions.defer(task_id, partial(self._publish, recorder.call, elsewhere))
+        elif is_retry and retries is not None:
+            retries.append(recorder.call)
+        else:
+            self.store(recorder.call, task_id)
+        return None
+
+    def store(self, call: StoredCeleryCall, task_id: str) -> None:
+        """Adds a call to the outbox, in the caller's transaction if there is one."""
+        tx = self.transactions.current(call.task)
+        try:
+            row = self.database.row_of(call)
+        except InvalidEvent as error:
+            if not self.transactions.defer(task_id, partial(self._publish, call)):
+                if tx is not None:
+                    raise InvalidEvent(f"{call.task}: {error}; pass it a reference to the data, or use outbox=False") from error
+                self._publish(call)
+            effect = f"it goes straight to the broker, and {_LOST_IN_A_CRASH}"
+            self._warn_once("call_too_large", call.task, effect=effect, do="pass the task a reference to the data")
+            return
+        if tx is not None:
+            self.database.add(tx, row)
+            self.transactions.note_joined(task_id, self.database.wake_up_relays)
+        elif self.transactions.defer(task_id, partial(self._commit_alone, call)):
+            effect = f"it is stored after that transaction has committed, and {_LOST_IN_A_CRASH}"
+            self._warn_once("call_in_other_database", call.task, effect=effect, do="keep its rows in the outbox's database")
+        else:
+            if (place := self.transactions.find_commit_callback()) is not None:
+                fix = "call the task inside the transaction, without on_commit"
+                self._warn_once("call_after_commit", call.task, place, effect=_LOST_IN_A_CRASH, do=fix)
+            self._commit_alone(call)
+
+    def _commit_alone(self, call: StoredCeleryCall) -> None:
+        try:
+            self.database.add_and_commit(self.database.row_of(call))
+        except StoreUnavailable as error:
+            # No transaction depends on this call, so the database is no reason to fail. If the row was committed after all,
+            # the relay's message has the same call id, and a worker drops one of the two.
+            self._publish(call)
+            _log.warning("call_not_stored", task=call.task, error=error, effect="it was sent straight to the broker")
+
+    def _publish(self, call: StoredCeleryCall, connection: Any = None) -> None:
+        conf = self.app.conf
+        with self.app.connection_or_acquire(connection, pool=False) as opened:
+            producer = self.app.amqp.Producer(opened, auto_declare=False)
+            for arguments in publish_arguments(call):
+                producer.publish(**arguments, retry=conf.task_publish_retry, retry_policy=conf.task_publish_retry_policy)
+
+    def _warn_once(self, event: str, task: str, place: str | None = None, *, effect: str, do: str) -> None:
+        if (key := (event, task, place or "")) not in self._warned and len(self._warned) < _WARNINGS_MAX:
+            self._warned.add(key)
+            _log.warning(event, task=task, place=place, effect=effect, do=do)
+
+
+def sender_of(app: Any) -> CeleryCallSender | None:
+    sender: CeleryCallSender | None = getattr(app, "bothends_sender", None)
+    return sender
+
+
+def intercept_calls(app: Any, database: CeleryDatabase, transactions: CallerTransactions) -> None:
+    """Makes ``app`` send through a ``CeleryCallSender``. Reads no Celery setting, since the application may set them later."""
+    sender = app.bothends_sender = CeleryCallSender(app, database, transactions)
+
+    class OutboxAmqp(type(app.amqp)):  # type: ignore[misc]
+        @cached_property
+        def send_task_message(self) -> Callable[..., Any]:
+            return partial(sender.send, super().send_task_message)
+
+    # Change the object, and not ``app.amqp_cls``, which is pickled with the application.
+    app.amqp.__class__ = OutboxAmqp
+    vars(app.amqp).pop("send_task_message", None)
+    for result_class, methods in ((AsyncResult, ("get", "wait")), (ResultSet, ("join", "join_native"))):
+        for method in methods:
+            setattr(result_class, method, _refusing_to_wait(getattr(result_class, method), transactions))
+
+
+def note_replacing(replace: Callable[..., Any]) -> Callable[..., Any]:
+    """Wraps a task's ``replace``, so that the calls which it makes can be told from the task's other calls."""
+
+    @wraps(replace)
+    def replacing(*args: Any, **kwargs: Any) -> Any:
+        with switched_on(_IS_REPLACING):
+            return replace(*args, **kwargs)
+
+    return replacing
+
+
+def _refusing_to_wait(wait: Callable[..., Any], transactions: CallerTransactions) -> Callable[..., Any]:
+    @wraps(wait)
+    def waiting(result: Any, *args: Any, **kwargs: Any) -> Any:
+        if transactions.has_uncommitted_call(_task_ids_before(result)):
+            raise EffectNotAllowed(
+                "this result would never come, because its task is sent only when the open transaction commits; wait for it "
+                "after the transaction, or send it at once with apply_async(..., outbox=False)"
+            )
+        return wait(result, *args, **kwargs)
+
+    return waiting
+
+
+def _task_ids_before(result: Any) -> Iterator[str]:
+    """Yields the id of a result, and those of all results that it depends on: its parents, and the members of a group."""
+    seen: set[int] = set()
+    remaining = [result]
+    while remaining:
+        if (current := remaining.pop()) is not None and id(current) not in seen:
+            seen.add(id(current))
+            yield getattr(current, "id", "")
+            remaining += [getattr(current, "parent", None), *(getattr(current, "results", None) or ())]
+
+
+def _address_of(connection: Any) -> object:
+    """Returns what tells the application's broker from one that a caller has chosen with ``connection=`` or ``producer=``."""
+    # kombu fills in the defaults, and rewrites ``localhost``, when a connection is opened.
+    host = "127.0.0.1" if connection.hostname in (None, "localhost") else connection.hostname
+    return connection.alt or (host, connection.port or connection.transport.default_port, connection.virtual_host or "/")
+
+
+@contextmanager
+def switched_on(switch: ContextVar[bool]) -> Iterator[None]:
+    token = switch.set(True)
+    try:
+        yield
+    finally:
+        switch.reset(token)

@@ -1,0 +1,174 @@
+"""What the relay gives to Celery's broker, and what operators see while calls wait."""
+
+import pytest
+
+from tests.celery.project import first_argument
+from tests.releases.listed import BY_VERSION
+
+HANDLER = """
+from bothends.django import service
+from shop.events import OrderPlaced
+from shop.tasks import effect, note
+
+@service.consumer("orders", owner="shop").handle(OrderPlaced)
+def handle(order):
+    effect(order.order)
+    note.delay(f"called by the handler of {order.order}")
+"""
+
+
+def take(project, queue, count):
+    messages = []
+    project.until(lambda: len(project.take(queue, messages)) >= count)
+    return messages
+
+
+def test_a_message_is_the_same_as_if_it_was_sent_directly(project):
+    urgent = project.queue("urgent")
+    project.settings(f"""
+        from kombu import Exchange, Queue
+        CELERY_TASK_QUEUES = [Queue({urgent!r}, Exchange({urgent!r}, "topic"), "urgent.#", max_priority=9)]
+        CELERY_TASK_ROUTES = {{"shop.tasks.note": {{"queue": {urgent!r}, "routing_key": "urgent.note"}}}}
+    """)
+    project.migrate()
+    project.script("""
+        from datetime import UTC, datetime
+        from decimal import Decimal
+
+        options = dict(task_id="same", eta=datetime(2100, 1, 1, tzinfo=UTC), expires=datetime(2030, 1, 1, tzinfo=UTC))
+        options |= dict(priority=6, headers={"tenant": "ada"}, compression="gzip", time_limit=9, link=total.s("next"))
+        for outbox in (False, True):
+            note.apply_async([Decimal("1.50")], outbox=outbox, **options)
+    """)
+    project.relay()
+    direct, relayed = take(project, "urgent", 2)
+    added = {name: relayed.headers.pop(name) for name in ("bothends_call", "bothends_publish")}
+    assert all(added.values())
+    assert 0 < int(direct.properties.pop("expiration")) - int(relayed.properties.pop("expiration")) < 600_000
+    for message in (direct, relayed):
+        message.properties.pop("delivery_tag", None)
+    assert (relayed.body, relayed.headers, relayed.properties) == (direct.body, direct.headers, direct.properties)
+    assert relayed.delivery_info["routing_key"] == direct.delivery_info["routing_key"] == "urgent.note"
+
+
+def test_a_full_queue_holds_up_no_other_and_a_deleted_one_is_declared_again(on_rabbitmq):
+    project = on_rabbitmq
+    project.settings(f"""
+        from kombu import Queue
+        LIMITED = {{"x-max-length": 1, "x-overflow": "reject-publish"}}
+        CELERY_TASK_QUEUES = [Queue({project.queue("default")!r}), Queue({project.queue("full")!r}, queue_arguments=LIMITED)]
+        CELERY_TASK_SEND_SENT_EVENT, CELERY_EVENT_EXCHANGE = True, {project.queue("slow")!r}
+    """)
+    project.migrate()
+    project.script(f"""
+        with transaction.atomic():
+            for number in range(3):
+                note.apply_async([number], queue={project.queue("full")!r})
+                note.delay(number)
+    """)
+    project.relay()
+    assert sorted(map(first_argument, take(project, "default", 3))) == [0, 1, 2]
+    project.until(lambda: project.sql("select count(*) from bothends.held") == [(2,)])
+    with project.connect() as connection:
+        connection.default_channel.queue_delete(project.queue("default"))
+    project.script("note.delay('after the deletion')")
+    assert list(map(first_argument, take(project, "default", 1))) == ["after the deletion"]
+    assert sorted(map(first_argument, take(project, "full", 3))) == [0, 1, 2]
+
+
+def test_a_call_that_cannot_be_encoded_is_dead_and_holds_up_no_other(on_rabbitmq):
+    project = on_rabbitmq
+    project.migrate()
+    project.script("import uuid; note.apply_async(['bad'], headers={'request': uuid.uuid4()}); note.delay('good')")
+    project.relay()
+    assert list(map(first_argument, take(project, "default", 1))) == ["good"]
+    project.until(lambda: project.sql("select state, reason from bothends.held") == [("dead", "invalid")])
+
+
+def test_while_the_broker_is_down_calls_wait_in_view_and_events_flow(project, proxy_before):
+    proxy, url = proxy_before(project.broker)
+    project.write("shop/handlers.py", HANDLER)
+    project.settings('from datetime import timedelta; BOTHENDS["OPTIONS"] = {"outbox_keep": timedelta(days=1)}')
+    project.migrate()
+    proxy.cut("server")
+    project.relay("run", BROKER=url)
+    program = """
+        with transaction.atomic():
+            note.delay("waits")
+            outbox.add(OrderPlaced("17"))
+    """
+    project.script(program, BROKER=url)
+    project.until(lambda: project.effects() == ["17"] and project.sql("select count(*) from bothends.held") == [(2,)])
+    topic = f"celery.{project.queue('default')}.shop.tasks.note"
+    [outbox] = project.json("status")["outboxes"]
+    assert [row["held"] for row in outbox["topics"] if row["topic"] == topic] == [2]
+    health = project.manage("bothends", "health", status=1)
+    assert topic in health
+    assert "whether Celery's broker answers" in health
+    assert topic in project.manage("bothends", "metrics")
+    doctor = project.manage("bothends", "doctor", status=1, BROKER=url)
+    assert "cannot be reached, so calls wait in the outbox" in " ".join(doctor.split())
+    assert topic not in doctor + project.manage("bothends", "topics", "check")
+    proxy.restore("server")
+    assert sorted(map(first_argument, take(project, "default", 2))) == ["called by the handler of 17", "waits"]
+    project.until(lambda: not project.sql("select 1 from bothends.held"))
+    project.manage("bothends", "health")
+
+
+def test_a_silent_broker_does_not_stop_the_relay(project, proxy_before):
+    proxy, url = proxy_before(project.broker)
+    project.migrate()
+    project.relay(BROKER=url)
+    project.script("note.delay('before')", BROKER=url)
+    take(project, "default", 1)
+    proxy.silence("server", "answers")
+    project.script("note.delay('during')", BROKER=url)
+    project.until(lambda: project.sql("select state from bothends.held") == [("unavailable",)])
+    proxy.restore("server")
+    project.until(lambda: not project.sql("select 1 from bothends.held"))
+    assert set(map(first_argument, project.take("default"))) == {"during"}
+
+
+def test_doctor_names_a_result_backend_on_the_brokers_server(on_redis):
+    on_redis.migrate()
+    on_redis.store_results(on_redis.broker)
+    output = on_redis.manage("check", "--deploy", "--database", "default", "--fail-level", "CRITICAL")
+    assert "bothends.celery-result-backend" in output
+    assert "bothends.celery-broker" not in output
+
+
+@pytest.mark.parametrize("release", [None, pytest.param("0.3.0", marks=pytest.mark.history)])
+def test_a_relay_that_cannot_publish_to_celery_never_gets_a_call(on_redis, release):
+    project = on_redis
+    project.settings('if "OLD" in os.environ: del BOTHENDS["CELERY"]')
+    project.write("shop/handlers.py", HANDLER)
+    old = {"OLD": "1"} | ({"PYTHONPATH": BY_VERSION[release].environment()["PYTHONPATH"]} if release else {})
+    project.migrate()
+    old_relay = project.relay(**old)
+    project.until(lambda: project.sql("select 1 from bothends.relays"))
+    assert "cannot publish to celery" in project.script("note.delay('refused')", status=1)
+    project.relay()
+    project.until(lambda: old_relay.poll() is not None)
+    project.script("note.delay('sent')")
+    assert list(map(first_argument, take(project, "default", 1))) == ["sent"]
+    assert "celery" in project.manage("bothends", "relay", status=old_relay.returncode, **old)
+    assert old_relay.returncode
+
+
+def test_the_first_call_keeps_other_relays_from_starting(on_each_database):
+    project = on_each_database
+    project.settings('if "OLD" in os.environ: del BOTHENDS["CELERY"]')
+    project.write("shop/handlers.py", HANDLER)
+    project.migrate()
+    project.script("""
+        with transaction.atomic():
+            note.delay("rolled back with the mark")
+            note.delay("so is this")
+            transaction.set_rollback(True)
+        note.delay("waits")
+    """)
+    refused = project.relay(OLD="1")
+    project.until(refused.poll)
+    assert "has calls for celery, which this relay cannot publish" in project.log()
+    project.relay()
+    assert list(map(first_argument, take(project, "default", 1))) == ["waits"]
