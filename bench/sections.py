@@ -220,7 +220,7 @@ default settings.
     )
     + """
 Plain Celery does not wait for RabbitMQ to confirm a call. While the broker refuses connections, the slowest of a new
-process's first ten calls takes {redis_down_ms} ms with bothends on Redis, and {rabbitmq_down_ms} ms on RabbitMQ.
+process's second to tenth call takes {redis_down_ms} ms with bothends on Redis, and {rabbitmq_down_ms} ms on RabbitMQ.
 """,
     "tasks": """\
 ## Django's tasks, beside task queues

@@ -107,7 +107,7 @@ def measure(rounds: int | None, quick: bool) -> dict[str, Any]:
                     seen[f"{broker}_{name}_alone_ms"].append(median(took_ms))
             with _refusing(BROKERS[broker]) as url:
                 took_ms, _ = sites["bothends"].call(sites["bothends"].start_caller(BENCH_BROKER=url), 10, in_transaction=True)
-                seen[f"{broker}_down_ms"].append(max(took_ms))
+                seen[f"{broker}_down_ms"].append(max(took_ms[1:]))  # in its first call, Celery imports the broker's client
         for kind in ("delay", "alone"):
             seen[f"{broker}_{kind}_ratio"] = ratios(seen[f"{broker}_bothends_{kind}_ms"], seen[f"{broker}_plain_{kind}_ms"])
         pairs = zip(seen[f"{broker}_bothends_begin_ms"], seen[f"{broker}_plain_begin_ms"], strict=True)

@@ -10,12 +10,13 @@ import django
 from django.core.management import call_command
 from django.db import connection, transaction
 
+answers, sys.stdout = sys.stdout, sys.stderr  # django-celery-outbox logs to the standard output
 django.setup()
 from shop.tasks import begin  # noqa: E402
 
 call_command("migrate", verbosity=0)
 connection.cursor().execute("create table if not exists orders (id serial primary key)")
-print("ready", flush=True)
+print("ready", file=answers, flush=True)
 for line in sys.stdin:
     calls, pause_s, in_transaction = json.loads(line)
     took_s = []
@@ -26,4 +27,4 @@ for line in sys.stdin:
             begin.delay(began)
             took_s.append(time.monotonic() - began)
         time.sleep(pause_s)
-    print(json.dumps(took_s), flush=True)
+    print(json.dumps(took_s), file=answers, flush=True)

@@ -39,6 +39,7 @@ _RENAMED_FOR_ADAPTERS = {
     "bothends.stores.contract": {
         "EffectSteps": "ExternalCallSteps",
         "HeldSteps": "HeldEventSteps",
+        "LeaseSteps": "RelayLeaseSteps",
         "MarkerSteps": "StandaloneInboxSteps",
         "ParkingSteps": "ParkedMessageSteps",
         "RowSteps": "OutboxReaderSteps",
