@@ -8,6 +8,7 @@ import subprocess
 import uuid
 from textwrap import dedent
 
+import redis
 from kombu import Connection, Queue
 
 from tests.django.project import PYTHON, Project
@@ -57,6 +58,7 @@ class CeleryProject(Project):
     def __init__(self, folder, url, broker):
         super().__init__(folder, url)
         self.broker, self.prefix, self.groups = broker, f"celery-{uuid.uuid4().hex[:10]}", []
+        self.results = None
         self.options = {"global_keyprefix": f"{self.prefix}:"} if broker.startswith("redis") else {}
         self.write("shop/celery_app.py", APP)
         self.tasks("")
@@ -78,6 +80,7 @@ class CeleryProject(Project):
         self.write("shop/tasks.py", TASKS + dedent(code))
 
     def store_results(self, redis_url):
+        self.results = redis_url
         self.settings(f"""
             CELERY_RESULT_BACKEND, CELERY_RESULT_EXPIRES = {redis_url!r}, 3600
             CELERY_RESULT_BACKEND_TRANSPORT_OPTIONS = {{"global_keyprefix": "{self.prefix}:"}}
@@ -139,6 +142,10 @@ class CeleryProject(Project):
                 connection.default_channel.exchange_delete(self.queue(name))
             if self.options:
                 connection.default_channel.pool.disconnect()
+        for url in filter(None, [self.broker if self.options else None, self.results]):
+            with redis.Redis.from_url(url) as server:
+                for key in server.scan_iter(f"{self.prefix}:*", count=10_000):
+                    server.delete(key)
 
 
 def first_argument(message):

@@ -5,6 +5,7 @@ import os
 from collections import Counter
 
 import pytest
+from kombu import Connection
 
 from tests.waiting import until_none_left
 
@@ -90,20 +91,26 @@ def effects(project):
     return Counter(name for name in project.effects() if not name.startswith("called"))
 
 
+def give_back_unacknowledged(project):
+    """Does what kombu does on Redis after the visibility timeout. By itself it looks for such messages only every 100 seconds.
+    With this short timeout, messages that a live worker has fetched are delivered again too."""
+    with Connection(project.broker, transport_options=project.options | {"visibility_timeout": 1}) as connection:
+        connection.default_channel.qos.restore_visible(num=100, interval=1)
+        connection.default_channel.pool.disconnect()
+
+
 @pytest.mark.parametrize("tasks", ["unchanged", "once"])
 def test_each_committed_call_takes_effect_once(project, tasks, redis_url, proxy_before):
     proxy, url = proxy_before(project.broker)
     project.tasks(ONCE)
     project.store_results(redis_url)
-    # Redis gives back what a killed worker had fetched only after this time, and only if it is asked often enough.
     project.settings("""
-        CELERY_BROKER_TRANSPORT_OPTIONS["visibility_timeout"] = 2 if "KILLED" in os.environ else 3600
+        CELERY_BROKER_TRANSPORT_OPTIONS["unacked_mutex_expire"] = 1  # a worker may be killed while it has that lock
         DATABASES["default"]["CONN_MAX_AGE"], CELERY_DB_REUSE_MAX = None, 10_000
     """)
     project.migrate()
     project.manage("bothends", "topics", "create")
-    variables = {"KILLED": "1"} if tasks == "once" else {}
-    worker = project.worker(**variables)
+    worker = project.worker()
     relays = start(project, "relays.py", RELAYS, BROKER=url)
     caller = start(project, "caller.py", CALLER, tasks, str(CALLS), BROKER=url)
     project.until(lambda: effects(project))
@@ -120,8 +127,14 @@ def test_each_committed_call_takes_effect_once(project, tasks, redis_url, proxy_
     for share in (0.2, 0.4, 0.6) if tasks == "once" else ():
         until_none_left(lambda: max(0, int(share * len(wanted)) - len(effects(project))), wait=project.until)  # noqa: B023
         project.kill(worker)
-        worker = project.worker(**variables)
-    until_none_left(lambda: len(wanted - effects(project)), wait=project.until)
+        worker = project.worker()
+
+    def count_missing():
+        if tasks == "once" and project.broker.startswith("redis"):
+            give_back_unacknowledged(project)
+        return len(wanted - effects(project))
+
+    until_none_left(count_missing, wait=project.until)
     assert caller.wait() == 0
 
     # Copies may still be on their way. A last call behind them, from a relay that is left alone, shows that they have come.

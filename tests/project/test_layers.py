@@ -53,7 +53,7 @@ def test_each_feature_has_one_folder() -> None:
 
 
 def test_only_the_wiring_creates_the_configuration_of_a_consumer() -> None:
-    creating = [path for path in PACKAGE.rglob("*.py") if re.search(r"\bConsumerConfig\(", path.read_text("utf-8"))]
+    creating = [path for path in PACKAGE.rglob("*.py") if re.search(r"\bConsumerRuntime\(", path.read_text("utf-8"))]
     assert creating == [PACKAGE / "features" / "wiring.py"]
 
 

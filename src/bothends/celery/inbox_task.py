@@ -34,7 +34,8 @@ class InboxTask(Task):  # type: ignore[misc]
 
     Each attempt runs in one transaction with an inbox row, and the tasks that it calls commit with it. A redelivered message
     does not run again, but returns the stored result, so that a chain goes on. An exception or a retry rolls the writes back.
-    Messages are acknowledged late, and are delivered again if the worker's process dies.
+    Messages are acknowledged late, and are delivered again if the worker's process dies. Without Django, give the task the
+    option ``begin``, and use ``self.tx``.
     """
 
     acks_late = True

@@ -82,19 +82,20 @@ class CeleryCallSender:
                 if tx is not None:
                     raise InvalidEvent(f"{call.task}: {error}; pass it a reference to the data, or use outbox=False") from error
                 self._publish(call)
-            effect = f"it goes straight to the broker, and {_LOST_IN_A_CRASH}"
-            self._warn_once("call_too_large", call.task, effect=effect, do="pass the task a reference to the data")
+            if self._is_new_warning("size", call.task):
+                effect = f"it goes straight to the broker, and {_LOST_IN_A_CRASH}"
+                _log.warning("call_too_large", task=call.task, effect=effect, do="pass the task a reference to the data")
             return
         if tx is not None:
             self.database.add(tx, row)
             self.transactions.note_joined(task_id, self.database.wake_up_relays)
         elif self.transactions.defer(task_id, partial(self._commit_alone, call)):
-            effect = f"it is stored after that transaction has committed, and {_LOST_IN_A_CRASH}"
-            self._warn_once("call_in_other_database", call.task, effect=effect, do="keep its rows in the outbox's database")
+            if self._is_new_warning("database", call.task):
+                _log.warning("call_in_other_database", task=call.task, effect=f"it is stored later, and {_LOST_IN_A_CRASH}")
         else:
-            if (place := self.transactions.find_commit_callback()) is not None:
+            if (place := self.transactions.find_commit_callback()) and self._is_new_warning(place, call.task):
                 fix = "call the task inside the transaction, without on_commit"
-                self._warn_once("call_after_commit", call.task, place, effect=_LOST_IN_A_CRASH, do=fix)
+                _log.warning("call_after_commit", task=call.task, place=place, effect=_LOST_IN_A_CRASH, do=fix)
             self._commit_alone(call)
 
     def _commit_alone(self, call: StoredCeleryCall) -> None:
@@ -113,10 +114,10 @@ class CeleryCallSender:
             for arguments in publish_arguments(call):
                 producer.publish(**arguments, retry=conf.task_publish_retry, retry_policy=conf.task_publish_retry_policy)
 
-    def _warn_once(self, event: str, task: str, place: str | None = None, *, effect: str, do: str) -> None:
-        if (key := (event, task, place or "")) not in self._warned and len(self._warned) < _WARNINGS_MAX:
+    def _is_new_warning(self, *key: str) -> bool:
+        if is_new := key not in self._warned and len(self._warned) < _WARNINGS_MAX:
             self._warned.add(key)
-            _log.warning(event, task=task, place=place, effect=effect, do=do)
+        return is_new
 
 
 def sender_of(app: Any) -> CeleryCallSender | None:

@@ -4,7 +4,6 @@ Both happen in the worker's main process, which sees each message before the poo
 triggers no signal and changes no result.
 """
 
-import logging
 import time
 from collections.abc import Callable
 from functools import partial
@@ -13,6 +12,7 @@ from typing import Any
 from billiard.einfo import ExceptionWithTraceback
 from celery import signals
 from celery.exceptions import Ignore, NotRegistered, Retry, Terminated
+from celery.worker.consumer.consumer import logger as consumer_logger
 from kombu.utils.imports import symbol_by_name
 
 from bothends.celery import failures
@@ -84,7 +84,7 @@ def _start_filtering(
         if not copies.is_copy(headers):
             return handle(message, body, ack, *args, **kwargs)
         _log.info("copy_dropped", task=headers.get("task"), id=headers.get("id"))
-        return ack(logging.getLogger("celery.worker.consumer"), consumer.connection_errors)
+        return ack(consumer_logger, consumer.connection_errors)
 
     return handle_unless_copy
 
