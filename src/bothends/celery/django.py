@@ -1,5 +1,6 @@
 """Lets Celery calls join Django's open transaction, and turns ``delay_on_commit`` into such a call."""
 
+import os
 import sys
 import sysconfig
 from collections.abc import Callable, Iterable, Iterator
@@ -16,7 +17,8 @@ from bothends.celery.transactions import CallerTransactions
 from bothends.django.conf import configured, database_url
 from bothends.errors import NoTransaction
 
-_LIBRARIES = (*(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib")), *sys.modules["bothends"].__path__)
+_PACKAGES = [sys.modules[name].__path__[0] + os.sep for name in ("bothends", "celery", "django")]
+_LIBRARIES = (*_PACKAGES, *map(sysconfig.get_path, ("stdlib", "purelib", "platlib")))
 
 
 class _UncommittedCall(NamedTuple):

@@ -124,8 +124,7 @@ def _call_of(app: Any, message: Any) -> dict[str, Any]:
     """
     # Decode the body anew: in a pool of threads, the task may have changed the arguments that the message has cached.
     payload = serialization.loads(message.body, message.content_type, message.content_encoding, accept=message.accept)
-    headers = message.headers or {}
-    fields = headers
+    headers = fields = message.headers or {}
     if isinstance(payload, dict):
         payload, fields, *_ = proto1_to_proto2(message, payload)
     args, kwargs, canvas = payload

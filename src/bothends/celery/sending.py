@@ -121,8 +121,7 @@ class CeleryCallSender:
 
 
 def sender_of(app: Any) -> CeleryCallSender | None:
-    sender: CeleryCallSender | None = getattr(app, "bothends_sender", None)
-    return sender
+    return getattr(app, "bothends_sender", None)
 
 
 def intercept_calls(app: Any, database: CeleryDatabase, transactions: CallerTransactions) -> None:

@@ -66,8 +66,7 @@ class CallerTransactions:
             named.calls[task_id] = _sqlalchemy_transaction(named.tx)
 
     def has_uncommitted_call(self, task_ids: Iterable[str]) -> bool:
-        named = _NAMED.get()
-        if named is None:
+        if (named := _NAMED.get()) is None:
             return False
         transaction = _sqlalchemy_transaction(named.tx)
         return any(id in named.calls and named.calls[id] is transaction for id in task_ids)
