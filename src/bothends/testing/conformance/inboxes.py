@@ -425,9 +425,10 @@ class ManualInboxConformance(StoreConformanceBase):
         """Fails: after an application moves from its own consume loop to a worker, all old messages take effect again."""
         with work.transaction():
             work.do(work.store.markers.lock_consumer(_INBOX_KEY.consumer))
+            number = work.do(work.store.markers.consumer_number(_INBOX_KEY))
             _add(work)
         registered = self.register(work)
-        assert (registered.first, registered.start_at) == (True, "earliest")
+        assert (registered.id, registered.first, registered.start_at) == (number, True, "earliest")
         assert self.process(work, registered.id, "m1", "m2") == {("shop", "m2")}
 
     @concerns(many_writers=True)
