@@ -8,7 +8,6 @@ from bothends.admin.hooks import ConsumerProblem, StatusHooks
 from bothends.admin.status_types import AppStatus, ConsumerNumbers, ConsumerStatus, Finding, OutboxNumbers
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.display import amount, size
-from bothends.core.message_names import CELERY_TOPICS
 from bothends.core.sources import ON_THE_WAY, poll_reason_of
 from bothends.errors import hint
 from bothends.stores.operations.consumer_counts import HourCounts
@@ -162,9 +161,7 @@ def _of_topics(name: str, status: OutboxNumbers) -> list[HealthFinding]:
                 (f"takes no events: {relay['detail']}" for relay in status["relays"] if topic["topic"] in relay["detail"]),
                 "is missing, denied or without a leader",
             )
-            fix = "`bothends topics check` says which are missing; `bothends topics create` makes them"
-            if topic["topic"].startswith(CELERY_TOPICS):
-                fix = "`bothends doctor` says whether Celery's broker answers; if it does, see whether the queue is full"
+            fix = "`bothends doctor` finds unreachable brokers and missing topics; `bothends topics create` adds topics"
             results.append(
                 HealthFinding(name, f"topic {topic['topic']} {why}", fix, "topic_unavailable", topic["oldest_age_s"])
             )

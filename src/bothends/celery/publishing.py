@@ -15,10 +15,10 @@ from kombu import Producer, Queue
 
 from bothends.base.config.urls import mask
 from bothends.brokers.contract import BatchReport, Outgoing, Publisher
-from bothends.celery.calls import PUBLISH_HEADER, decode_call, publish_arguments
+from bothends.celery.calls import CELERY_TOPICS, PUBLISH_HEADER, decode_call, publish_arguments
 from bothends.celery.database import NAME
 from bothends.core.error_texts import describe_error
-from bothends.core.message_names import CELERY_TASK_TYPE, CELERY_TOPICS
+from bothends.core.message_names import CELERY_TASK_TYPE
 from bothends.core.risks import ConfigurationRisk
 from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, PublishError

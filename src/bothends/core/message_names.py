@@ -12,8 +12,6 @@ from bothends.message import Message
 TASK_TYPE = "django.task"
 CELERY_TASK_TYPE = "celery.task"
 TASK_TYPES = (TASK_TYPE, CELERY_TASK_TYPE)
-CELERY_TOPICS = "celery."
-"""The prefix of the topics under which Celery calls wait in the outbox."""
 SUBTYPE_LABEL = "task"
 """What logs and findings call a subtype."""
 NAME_MAX = 200
