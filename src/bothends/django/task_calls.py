@@ -6,6 +6,8 @@ Workers import all task modules at their start. Other processes import none befo
 written for another library, and may print, exit or patch threads.
 """
 
+from __future__ import annotations  # Django 6's Task and TaskResult are not generic at run time
+
 import inspect
 import re
 import sys

@@ -1,5 +1,7 @@
 """Builds Django's ``TaskResult`` for a task call, and stores, reads and cancels the calls whose results are kept."""
 
+from __future__ import annotations  # Django 6's Task and TaskResult are not generic at run time
+
 import hashlib
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
