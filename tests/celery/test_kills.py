@@ -54,20 +54,24 @@ while True:
     if os.waitpid(pid, 0)[1] == 0:
         break
 """
+# A relay's second begins when it has started. On a busy machine it would otherwise be killed during its imports, each time.
 RELAYS = """
-import sys
+import asyncio, bothends
 from bothends.runtime import assembly
 from bothends.service.application import observed
 
 assembly.prepare(observed(service))
+started, has_started = os.pipe()
+
+async def relay():
+    async with bothends.running(service, workers=False):
+        os.write(has_started, b"x")
+        await asyncio.Event().wait()
+
 while True:
     if not (pid := os.fork()):
-        import asyncio, bothends
-
-        async def relay():
-            async with bothends.running(service, workers=False):
-                await asyncio.Event().wait()
         asyncio.run(relay())
+    os.read(started, 1)
     time.sleep(1)
     os.kill(pid, signal.SIGKILL)
     os.waitpid(pid, 0)
