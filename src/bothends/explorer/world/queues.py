@@ -15,6 +15,7 @@ import hashlib
 import inspect
 import math
 import pickle
+import re
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -26,10 +27,13 @@ from textwrap import shorten
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from bothends.base.codecs.outbox_rows import outbox_row
+from bothends.core.message_names import CELERY_TASK_TYPE
 from bothends.explorer.world.boundaries import Fault, FaultBoundary
 from bothends.explorer.world.meetings import AFTERWARDS, TASK, ConsumerMessagePair, MessageRacePlan
 from bothends.explorer.world.outside import OutsideCallRecorder
 from bothends.explorer.world.recorder import EndlessRun, FaultInjectingRunRecorder
+from bothends.stores.caller_transaction import join
 from bothends.testing.patches import Put
 from bothends.testing.stand_ins import CommitDependentCallKind, DuplicateCallCountMode, RecordedExternalCall, make_call
 
@@ -145,6 +149,18 @@ def _retried(
     return retried
 
 
+def _joins_transaction(app: Any, name: str, arguments: _Shown, id: str) -> bool:
+    """If ``bothends.celery`` would store this call in the open transaction, adds an event there in its place, and returns
+    True. Equal calls have one ``id``, so they count once, like other tasks."""
+    sender = getattr(app, "bothends_sender", None)
+    if sender is None or (tx := sender.transactions.current(name)) is None:
+        return False
+    service = sender.database.service
+    topic = re.sub(r"[^\w.-]", "_", name, flags=re.ASCII)
+    join(tx, service.outbox._adding([outbox_row(dict(arguments), service.source, topic, type=CELERY_TASK_TYPE, derived_id=id)]))
+    return True
+
+
 def _celery(put: Put, recording: Callable[[], FaultInjectingRunRecorder]) -> None:
     from celery import Celery
     from celery.app.task import Task
@@ -155,7 +171,7 @@ def _celery(put: Put, recording: Callable[[], FaultInjectingRunRecorder]) -> Non
     serialization = import_module("kombu.serialization")
     apply = Task.apply
 
-    def queue(name: str, task: Any, args: Any, kwargs: Any, options: Mapping[str, Any]) -> Any:
+    def queue(task: Any, app: Any, name: str, /, args: Any = None, kwargs: Any = None, *_: object, **options: Any) -> Any:
         def send(arguments: _Arguments) -> Any:
             content_type, encoding, body = serialization.dumps(arguments, options.get("serializer") or task.serializer)
             return serialization.loads(body, content_type, encoding, accept={content_type})
@@ -172,6 +188,10 @@ def _celery(put: Put, recording: Callable[[], FaultInjectingRunRecorder]) -> Non
         shown = _by_name(getattr(task, "__wrapped__", None), args, kwargs)
         chain = as_arguments({how: options[how] for how in ("chain", "chord", "link") if options.get(how)})
         shown += chain
+        call_id = hashlib.sha256(repr((name, shown)).encode()).hexdigest()[:32]
+        result = EagerResult(options.get("task_id") or call_id, None, "PENDING")
+        if options.get("outbox", True) and _joins_transaction(app, name, shown, call_id):
+            return result
         if task is None:  # another service's: whatever its delay, no run can show that it is safe before the commit
             _queue(name, shown, None, 0.0, "")
         else:
@@ -179,8 +199,7 @@ def _celery(put: Put, recording: Callable[[], FaultInjectingRunRecorder]) -> Non
             delay_s = _delay_until(_celery_time(options["eta"])) if options.get("eta") else options.get("countdown") or 0
             obstacle = unsent or _obstacle(delay_s, expires=_celery_time(options.get("expires") or task.expires), chain=chain)
             _queue(name, shown, lambda: run(sent), delay_s, obstacle)
-        task_id = options.get("task_id") or hashlib.sha256(repr((name, shown)).encode()).hexdigest()[:32]
-        return EagerResult(task_id, None, "PENDING")
+        return result
 
     def applying(task: Any, *arguments: Any, **options: Any) -> Any:
         if options.get("retries", 0) > _RETRIES_MAX:
@@ -191,12 +210,8 @@ def _celery(put: Put, recording: Callable[[], FaultInjectingRunRecorder]) -> Non
         return apply(task, *arguments, **options)
 
     put(Task, "apply", applying)
-    put(Task, "apply_async", lambda task, args=None, kwargs=None, *_, **options: queue(task.name, task, args, kwargs, options))
-    put(
-        Celery,
-        "send_task",
-        lambda app, name, args=None, kwargs=None, **options: queue(name, app.tasks.get(name), args, kwargs, options),
-    )
+    put(Task, "apply_async", lambda task, *given, **options: queue(task, task.app, task.name, *given, **options))
+    put(Celery, "send_task", lambda app, name, *given, **options: queue(app.tasks.get(name), app, name, *given, **options))
     put(Celery, "backend", property(functools.cache(lambda app: CacheBackend(app=app, backend="memory"))))
 
 
