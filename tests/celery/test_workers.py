@@ -3,6 +3,7 @@
 import json
 from collections import Counter
 
+from tests.celery.project import APP
 from tests.celery.test_publishing import take
 
 ONCE = """
@@ -93,6 +94,20 @@ def test_a_relays_copy_is_dropped_and_a_redelivery_is_not(project):
     project.worker()
     project.until(lambda: len(project.effects()) == 3 and "copy_dropped" in project.log())
     assert project.effects() == ["copied", "redelivered", "redelivered"]
+
+
+def test_a_worker_of_a_second_celery_object_on_the_same_broker_is_guarded(on_redis):
+    project = on_redis
+    project.write("shop/second.py", APP)
+    project.migrate()
+    project.script("note.delay('copied'); note.delay(None)")
+    project.relay()
+    copied, failing = take(project, "default", 2)
+    for message, headers in [(copied, {}), (copied, {"bothends_publish": "ff"}), (failing, {})]:
+        republish(project, message, **headers)
+    project.worker(app="shop.second")
+    project.until(lambda: dead(project) and project.effects() and "copy_dropped" in project.log())
+    assert (project.effects(), dead(project)) == (["copied"], [("handler_error",)])
 
 
 def test_without_its_database_a_worker_runs_tasks_and_warns(on_redis, proxy_before):

@@ -18,7 +18,7 @@ from kombu.utils.imports import symbol_by_name
 from bothends.celery import failures
 from bothends.celery.calls import CALL_HEADER, PUBLISH_HEADER
 from bothends.celery.database import KEEP_S, NAME, CeleryDatabase
-from bothends.celery.sending import note_replacing
+from bothends.celery.sending import note_replacing, sender_of
 from bothends.stores.common.markers import StandaloneInboxKey
 from bothends.telemetry import logs
 
@@ -54,30 +54,29 @@ class RelayCopyFilter:
 
 
 def guard_workers(app: Any, database: CeleryDatabase) -> None:
-    """Prepares each worker of ``app`` that starts in this process, once it has imported its tasks."""
+    """Prepares each worker on the broker of ``app`` that starts in this process, once it has imported its tasks."""
     copies = RelayCopyFilter(database)
 
+    def is_guarded(other: Any) -> bool:  # some projects start their workers with a second Celery object
+        return other is app or (sender_of(other) is None and other.conf.broker_read_url == app.conf.broker_read_url)
+
     def guard_tasks(sender: Any, **_: Any) -> None:
-        if sender.app is not app:
-            return
-        for task in app.tasks.values():
+        for task in sender.app.tasks.values() if is_guarded(sender.app) else ():
             if "start_strategy" not in vars(task):
                 task.start_strategy = partial(_start_filtering, task.start_strategy, copies)
                 task.Request = _storing_failures(symbol_by_name(task.Request), database)
                 task.replace = note_replacing(task.replace)
 
     def store_unknown(sender: Any, message: Any, name: str, **_: Any) -> None:
-        if sender.app is app and not copies.is_copy(message.headers or {}):
+        if is_guarded(sender.app) and not copies.is_copy(message.headers or {}):
             failures.store(app, database, message, NotRegistered(name), "")
 
     signals.worker_init.connect(guard_tasks, weak=False)
     signals.task_unknown.connect(store_unknown, weak=False)
 
 
-def _start_filtering(
-    start_strategy: Callable[..., Any], copies: RelayCopyFilter, app: Any, consumer: Any, **options: Any
-) -> Any:
-    handle = start_strategy(app, consumer, **options)
+def _start_filtering(start: Callable[..., Any], copies: RelayCopyFilter, app: Any, consumer: Any, **options: Any) -> Any:
+    handle = start(app, consumer, **options)
 
     def handle_unless_copy(message: Any, body: Any, ack: Callable[..., None], *args: Any, **kwargs: Any) -> Any:
         headers = message.headers or {}

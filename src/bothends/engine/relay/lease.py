@@ -327,6 +327,7 @@ class LeasedRelayLoop:
         dead = [other for other, process in others if lives(process, self._steps.dialect.has_server) is False]
         for other in dead:
             self._run(self._steps.leases.leave(other))
+            self._next_renewal_at = 0.0  # it may have been the reader of the log, whose successor is elected at a renewal
         return bool(dead)
 
     def _take_lanes(self, wanted: int) -> None:
