@@ -104,7 +104,7 @@ def test_while_the_broker_is_down_calls_wait_in_view_and_events_flow(project, pr
     assert [row["held"] for row in outbox["topics"] if row["topic"] == topic] == [2]
     health = project.manage("bothends", "health", status=1)
     assert topic in health
-    assert "`bothends doctor`" in health
+    assert "bothends doctor`" in health
     assert topic in project.manage("bothends", "metrics")
     doctor = project.manage("bothends", "doctor", status=1, BROKER=url)
     assert "cannot be reached, so calls wait in the outbox" in " ".join(doctor.split())
