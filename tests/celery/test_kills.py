@@ -61,6 +61,7 @@ from bothends.runtime import assembly
 from bothends.service.application import observed
 
 assembly.prepare(observed(service))
+app.connection_for_write().transport  # imports the broker's client, which a relay only does at its first call
 started, has_started = os.pipe()
 
 async def relay():
