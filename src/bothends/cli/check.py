@@ -87,6 +87,7 @@ def check(
             "[default: the services' own PostgreSQL, else SQLite in memory]",
         ),
     ] = None,
+    full: Annotated[bool, typer.Option("--full-story", help="Print every step of a story, and not only 15 lines.")] = False,
     junit: Annotated[Path | None, typer.Option(metavar="FILE", help="Write a JUnit report as well.")] = None,
     html: Annotated[Path | None, typer.Option(metavar="FILE", help="Write a page with the timelines drawn as well.")] = None,
     json: Json = False,
@@ -137,10 +138,10 @@ def check(
             ):
                 reports.append(run_check())
             if not json:
-                output.say(as_text(reports[-1]))
+                output.say(as_text(reports[-1], full=full))
     if named is not None and baseline is None and not json and any(finding.harms for finding in reports[0].findings):
         output.say("If a harm is intended, see --repeat-is-new, or accept it: --baseline FILE --accept 'HARM: REASON'")
-    _write(name, reports, junit, html, json)
+    _write(name, reports, junit, html, json, full)
     raise typer.Exit(exit_status(reports))
 
 
@@ -204,7 +205,7 @@ def _chosen(checks: Sequence[tuple[str, Callable[[], Report]]], names: Sequence[
     return [run_check for name, run_check in checks if not names or name in names]
 
 
-def _write(name: str, reports: Sequence[Report], junit: Path | None, html: Path | None, json: bool) -> None:
+def _write(name: str, reports: Sequence[Report], junit: Path | None, html: Path | None, json: bool, full: bool) -> None:
     from bothends.explorer.findings.documents import as_dict, as_junit
     from bothends.explorer.findings.reports import total
 
@@ -213,8 +214,8 @@ def _write(name: str, reports: Sequence[Report], junit: Path | None, html: Path 
     else:
         output.say(total(name, reports))
     if junit is not None:
-        junit.write_text(as_junit(name, reports), "utf-8")
+        junit.write_text(as_junit(name, reports, full=full), "utf-8")
     if html is not None:
         from bothends.explorer.findings.pages import as_page
 
-        html.write_text(as_page(name, reports), "utf-8")
+        html.write_text(as_page(name, reports, full=full), "utf-8")

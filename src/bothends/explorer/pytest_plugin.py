@@ -82,6 +82,7 @@ def survives_every_crash(request: pytest.FixtureRequest) -> Survives:
 
     def survives(service: Any, events: Sequence[object] = (), **options: Any) -> Report:
         from bothends.explorer import explore
+        from bothends.explorer.findings.reports import as_text
         from bothends.explorer.functions.callers import is_code
 
         usual: dict[str, Any] = {"modules": [request.module.__name__]} if is_code(service) else {"database": "sqlite://"}
@@ -92,10 +93,9 @@ def survives_every_crash(request: pytest.FixtureRequest) -> Survives:
         request.node.user_properties.extend((_STALE, harm) for entry in report.stale for harm in entry.harms)
         if options["rehearse"] and report.guard == "python":
             request.node.user_properties.append((_PYTHON_ONLY, report.guard_reason))
-        if report.unchecked and not report.findings:
-            pytest.fail(f"could not check, which is neither a bug nor a pass\n{report}", pytrace=False)
         if not report.ok:
-            pytest.fail(str(report), pytrace=False)
+            heading = "" if report.findings else "could not check, which is neither a bug nor a pass\n"
+            pytest.fail(heading + as_text(report, full=request.config.getoption("verbose") > 1), pytrace=False)
         return report
 
     return survives

@@ -17,6 +17,7 @@ from bothends.explorer.findings.collector import FINDINGS_MAX, FindingCollector
 from bothends.explorer.findings.damage import FailedRunDamage, RunDamageAssessor
 from bothends.explorer.findings.harms import HarmKind, ObservedHarm
 from bothends.explorer.findings.notes import closing_notes, not_tried, notes
+from bothends.explorer.findings.recommendations import FunctionRecommender
 from bothends.explorer.findings.references import ReferenceRunComparer, RunVerdict, judge, processed, wrongly_accepted
 from bothends.explorer.findings.refusals import CheckerEndedThreadError, CheckerRefusalTracker, RunRefusedByGuard
 from bothends.explorer.findings.remedies import remedy_for
@@ -106,7 +107,7 @@ class FaultSearch:
                 self.ledger.note_without_fault(replace(finding, advice=advice), harm)
             findings = self.ledger.findings(self._finding)
             noted += self.ledger.notes
-            findings += refused(self.refusals, simulation.own)
+            findings = self._with_recommendation(findings) + refused(self.refusals, simulation.own)
         noted += closing_notes(simulation)
         if self.repeat_is_new:
             noted.append("a repeat counts as a new request, so what it does a second time is no finding")
@@ -131,6 +132,19 @@ class FaultSearch:
             accepted=(*self.baseline.accepted(), *self.baseline.added()),
             stale=tuple(self.baseline.stale(self.depth)) if is_searched and self.complete and not unchecked else (),
         )
+
+    def _with_recommendation(self, findings: list[Finding]) -> list[Finding]:
+        """Gives the findings of a function that is checked as it is their common recommendation."""
+        code = self.simulation.own
+        if code is None or not code.is_plain:
+            return findings
+        calls = [
+            [b for b in self.undisturbed.recording.boundaries if b.message == code.label(n)]
+            for n, _ in enumerate(code.messages, 1)
+        ]
+        own = [finding for finding in findings if finding.consumer == code.name and finding.cause not in UNCHECKED]
+        planned = FunctionRecommender(calls, self.traits, self.simulation.ignore).apply_to(own)
+        return [planned[own.index(finding)] if finding in own else finding for finding in findings]
 
     def _follow_ups_not_tried(self) -> list[str]:
         return [

@@ -290,6 +290,7 @@ class CheckerSimulation:
         self.files.stop()
         self.littered |= dict.fromkeys(changes.littered())
         saved_state = run.saved_state()
+        recording.new_values = {} if plan else saved_state.values_added_to(self.start)
         changes.save(saved_state)
         saved_state.days = self.clock.days()
         self.ignored.update(filter(saved_state.leave_out, self.ignore))

@@ -37,7 +37,7 @@ ROWS_MAX = 10_000
 """Largest number of rows of one table that are compared."""
 DEAD, WAITING, ERRORS = "dead letters", "waiting keys", "errors"
 KEY, NO_KEY = "idempotency key", "none"
-_TOUCHED = re.compile(
+TOUCHED = re.compile(
     r"(updated|modified|changed|accessed|seen|heartbeat|last_?(update|login|used|active|activity|access))(_?(at|on|time|date))?$",
     re.IGNORECASE,
 )
@@ -75,6 +75,15 @@ class CheckerStateSnapshot:
     def put(self, name: str, columns: Sequence[str], rows: Iterable[Row]) -> None:
         self.columns[name] = tuple(columns)
         self.rows[name] = list(rows)
+
+    def values_added_to(self, start: CheckerStateSnapshot) -> dict[str, set[str]]:
+        """Returns the names of the database's tables that have each value which ``start`` has nowhere."""
+        old = {value for rows in start.rows.values() for row in rows for value in row}
+        holders: dict[str, set[str]] = {}
+        for name in (name for name in self.rows if not name.startswith(("call ", "event "))):
+            for value in {value for row in self.rows[name] for value in row} - old:
+                holders.setdefault(value, set()).add(name.rpartition(".")[2].lower())
+        return holders
 
     def leave_out(self, name: str) -> bool:
         """Excludes ``name`` from comparison: removes that table or outside call, or blanks that ``table.column``. Returns
@@ -223,7 +232,7 @@ def masks_of(
     constants = {
         (name, place): DeterministicValueFinder(*(_values(state, name, place) for state in (start, first, second)))
         for name, place in of_users
-        if not _TOUCHED.search(first.columns[name][place])
+        if not TOUCHED.search(first.columns[name][place])
     }
     return VaryingColumnMasks(frozenset(varying | given_out), frozenset(varying), known, steady, constants, repeat)
 

@@ -23,7 +23,7 @@ FILES = "changed files"
 KEEPS = "keeps"
 """The kind of timeline event that names the folder of a change which is not compared, such as one in a cache."""
 _COLUMNS = ("path", "content", "lines")
-_DELETED = "‹deleted›"
+DELETED = "‹deleted›"
 _TRANSIENT = re.compile(r"(\.(tmp|temp|part|partial|lock|pid)|~)$")
 """Matches temporary and lock files that only serve a write. A crash may leave them behind."""
 _CACHE = re.compile(r"(^\.?|[-_])caches?$", re.IGNORECASE)
@@ -177,8 +177,8 @@ def _doubled_paths(difference: TableDifference) -> list[str]:
     """Returns the paths of the files that a run has one too many of, or to which it has appended more."""
     if difference.table != FILES or difference.columns != _COLUMNS:
         return []
-    missing = [row for row in difference.missing if row[1] != _DELETED]
-    surplus = [row for row in difference.surplus if row[1] != _DELETED]
+    missing = [row for row in difference.missing if row[1] != DELETED]
+    surplus = [row for row in difference.surplus if row[1] != DELETED]
     is_doubled = len(surplus) > len(missing) or _count_lines(surplus) > _count_lines(missing)
     return [row[0] for row in surplus] if is_doubled else []
 
@@ -204,7 +204,7 @@ def _described(content: tuple[int, bytes] | None, *, is_new: bool) -> str:
     """Describes a file by its size and hash, without showing its content. Archives and documents contain the real time, so a
     new binary file is only described as existing."""
     if content is None:
-        return _DELETED
+        return DELETED
     size, start = content
     if is_new and (b"\0" in start or "\ufffd" in start.decode(errors="replace") or start.startswith(b"%PDF")):
         return "‹binary›"

@@ -10,12 +10,11 @@ from typing import NamedTuple
 
 from bothends.explorer.files.changes import FILES
 from bothends.explorer.findings.calls import is_effect
-from bothends.explorer.world.boundaries import Fault, FaultBoundary, FaultPointKind, Plan
+from bothends.explorer.world.boundaries import ARRIVALS, Fault, FaultBoundary, FaultPointKind, Plan
 from bothends.explorer.world.recorder import ENDS_AN_ATTEMPT, FaultInjectingRunRecorder
 from bothends.explorer.world.statements import tables_in
 from bothends.testing.stand_ins import DuplicateCallCountMode
 
-_GETS = (FaultPointKind.DELIVER, FaultPointKind.RECEIVE, FaultPointKind.POLL)
 _KEYWORDS = {"set", "of", "nowait", "skip"}
 """SQL keywords that follow UPDATE in an upsert or a locking clause, and are not table names."""
 
@@ -126,7 +125,7 @@ def attempts_at(
                 running.clear()
         elif item.consumer == consumer and item.message:
             is_work = item.users and item.kind in (FaultPointKind.SQL, FaultPointKind.CALL)
-            if item.kind in _GETS or (is_work and item.message not in running):
+            if item.kind in ARRIVALS or (is_work and item.message not in running):
                 made.setdefault(item.message, []).append([])
                 running.add(item.message)
             if item.message in running:

@@ -71,11 +71,10 @@ class AcceptedHarmsBaseline:
     def accept(self, consumer: str, harm: ObservedHarm) -> bool:
         """Notes that a run has had the harm, and returns whether it is accepted. A broken invariant never is, since it would
         hide its own further assertions."""
-        key = self.codes.get(consumer, consumer), str(harm)
-        if harm.how is HarmKind.BROKEN or not (key in self._listed or self._requested_reason(str(harm))):
-            return False
-        self._met.add(key)
-        return True
+        keys = [(self.codes.get(consumer, consumer), text) for text in harm.spellings if harm.how is not HarmKind.BROKEN]
+        met = [key for key in keys if key in self._listed] or [key for key in keys if self._requested_reason(key[1])][:1]
+        self._met.update(met)
+        return bool(met)
 
     def _requested_reason(self, harm: str) -> str | None:
         """Returns the reason of the ``--accept`` option that matches ``harm`` most specifically, or None if none matches."""

@@ -62,23 +62,33 @@ def _judge_calls(recording: FaultInjectingRunRecorder) -> Iterator[tuple[FaultBo
         if b.call.role is not CommitDependentCallKind.EVICTION and any(earlier):
             continue  # the first call of a loop has been judged
         if not any(step.call == b.call and not _is_open(steps[: steps.index(step)]) for step in after):
-            yield b, (_is_open(before) and any(map(_commits, after))) or _precedes_its_write(b.call, before, after)
+            yield b, (_is_open(before) and any(map(_commits, after))) or _precedes_its_write(b.call, before, after, recording)
 
 
 def _precedes_its_write(
-    call: RecordedExternalCall, before: Sequence[FaultBoundary], after: Sequence[FaultBoundary]
+    call: RecordedExternalCall,
+    before: Sequence[FaultBoundary],
+    after: Sequence[FaultBoundary],
+    recording: FaultInjectingRunRecorder,
 ) -> bool | None:
     """Returns whether the database write that belongs to ``call`` is among the steps ``after`` it, or None if that is unknown.
-    If there are writes on both sides, only those to a table that the call names count."""
+    If there are writes on both sides, only those to a table that the call names count, and inserts that first
+    store one of its arguments."""
     earlier = list(filter(_changes, before))
-    later = [
-        b
-        for b in after
-        if _changes(b) and (call.role is CommitDependentCallKind.EVICTION or b.text.lstrip().lower().startswith("insert"))
-    ]
+    later = [b for b in after if _changes(b) and (call.role is CommitDependentCallKind.EVICTION or _inserted_into([b]))]
+    only_later = _inserted_into(later) - _inserted_into(earlier)
+    if call.role is CommitDependentCallKind.TASK and any(
+        value in recording.new_values and recording.new_values[value] <= only_later for _, value in call.arguments
+    ):
+        return True
     if call.role is CommitDependentCallKind.DELETION or not later or any(_is_named(b, call) for b in earlier):
         return False
     return True if not earlier or any(_is_named(b, call) for b in later) else None
+
+
+def _inserted_into(steps: Sequence[FaultBoundary]) -> set[str]:
+    inserts = (b.text for b in steps if b.text.lstrip().lower().startswith("insert"))
+    return {table.rpartition(".")[2] for text in inserts for table in tables_in(text)}
 
 
 def _is_named(write: FaultBoundary, call: RecordedExternalCall) -> bool:

@@ -38,21 +38,20 @@ class FindingCause(enum.Enum):
         "return events that a consumer of the service handles",
     )
     RACE = (
-        "what the code has read is out of date when it goes on: another message, handled at the same time, has changed it",
+        "what the code has read is out of date when it goes on: a concurrent run has changed it",
         "before anything is read, lock one row that both need and that exists already: `select 1 from orders where id = %s "
         "for update`",
     )
     SHARED_MEMORY = (
-        "two messages that are handled at the same time use the same place in the process's memory",
-        "keep what belongs to one message in local variables",
+        "two concurrent runs use the same place in the process's memory",
+        "keep what belongs to one run in local variables",
     )
     DEADLOCK = (
         "two calls lock the same rows in different orders, so the database ends one of them",
         "lock all rows first, in one order: `select 1 from accounts where id in (%s, %s) order by id for update`",
     )
     CHANGED_BEFORE_RETRY = (
-        "an outside call depends on data that another message changes before the retry, so the retry calls otherwise or "
-        "not at all",
+        "an outside call depends on data that another run changes before the retry, so the retry calls otherwise or not at all",
         "emit an event with all arguments of the call, and let that event's handler make the call from the event alone",
     )
     KEY_REUSED = (
@@ -92,11 +91,11 @@ class FindingCause(enum.Enum):
         "put recorded(...) around a stand-in for what it changes",
     )
     LEFT_RUNNING = (
-        "work goes on after the code has returned: the message counts as done without it, and a crash loses it",
+        "work goes on after the code has returned: the run counts as done without it, and a crash loses it",
         "wait for the thread or task before the handler returns",
     )
     CALL_WITHOUT_KEY = (
-        "an outside call without an idempotency key is made again when the message is run again",
+        "an outside call without an idempotency key is made again in a retry",
         'make the call first, in a handler with effects=True: `receipt = ctx.once("charge", lambda key: '
         "gateway.charge(order, idempotency_key=key), result=str)`, then `db = ctx.begin()`",
     )
@@ -105,11 +104,11 @@ class FindingCause(enum.Enum):
         'derive the key from the event: `gateway.charge(order, idempotency_key=f"charge-{ctx.message.id}")`',
     )
     FILE_TWICE = (
-        "a file is appended to again, or saved under a second name, when the message is run again",
+        "a file is appended to again, or saved under a second name, in a retry",
         "write the whole file, under a name that is the same in every attempt",
     )
     CALL_LOST = (
-        "an outside call is not made although the message counts as done",
+        "an outside call is not made although the work counts as done",
         "let the error of the call out of the handler: the message is retried",
     )
     EVENT_TWICE = (
@@ -129,11 +128,11 @@ class FindingCause(enum.Enum):
         "write everything on `ctx.connection`, and leave the commit to the worker",
     )
     NO_MARK = (
-        "nothing durable says that the message is done, so each copy takes effect",
+        "nothing durable says that the work is done, so each repeat takes effect",
         "keep the inbox (inbox=True, the default)",
     )
     STALE = (
-        "an older message that arrives late overwrites what a newer one has written",
+        "a late repeat of older input overwrites what a newer one has written",
         "store the event's version with the row, and change the row only for a newer one",
     )
     ORDER = (
@@ -141,11 +140,11 @@ class FindingCause(enum.Enum):
         "make both orders end alike: let a status only move forward, and store what comes early until the rest is there",
     )
     SWALLOWED = (
-        "the code goes on after an error, and the message counts as done without its effect",
+        "the code goes on after an error, and the work counts as done without its effect",
         "let the error out, so that the message is retried: end the except clause with `raise`",
     )
     ACKNOWLEDGED_FIRST = (
-        "the sender is told that the work is done before its effect is committed",
+        "the work is reported as done before its effect is committed",
         "acknowledge after the commit",
     )
     MARKED_FIRST = (
@@ -183,11 +182,11 @@ class FindingCause(enum.Enum):
         "make a batch do what its messages do one by one, also where two of them have one key",
     )
     TASK_LOST = (
-        "a task or message is never sent, although its change is committed: the next attempt finds the change, and stops",
+        "a task, an eviction or a deletion is lost after its commit: the next attempt finds the change, and stops",
         "add an event to the transaction of the change, and let the relay publish it: `service.outbox.add(db, event)`",
     )
     FAILS_AGAIN = (
-        "after one fault, or for a copy, every further attempt fails",
+        "after one fault, or in a repeat, every further attempt fails",
         "treat work that an earlier attempt has done as success, such as a row that exists or an answer of 409, and go on "
         "with the rest",
     )
@@ -228,7 +227,7 @@ class FindingCause(enum.Enum):
     SAGA_UNPROVEN = ("not all states of the saga were visited", "give a sample of each message")
     OTHER = (
         "the disturbed run ends otherwise than the undisturbed one",
-        "compare the two endings; the story shows what was done twice or not at all",
+        "the cause is uncertain; the story shows what was done twice or not at all",
     )
 
     @property
@@ -387,7 +386,7 @@ def of_attempts(evidence: FailedRunEvidence) -> FindingCause | None:
         return None
     usual = [b for b in evidence.undisturbed.recording.boundaries if b.message == struck.message and is_effect(b)]
     fault = evidence.plan[struck.number]
-    if struck.kind is FaultPointKind.CALL and (fault.is_failure or fault in (Fault.HAPPENED, Fault.STATUS_504)):
+    if struck.kind is FaultPointKind.CALL and fault.is_error:
         rest = recording.boundaries[struck.number + 1 : _end_of_attempt(recording, struck.number)]
         if any(b.number in recording.followed for b in rest):
             rest = [b for b in rest + recording.boundaries[recording.follow_ups_from :] if b.number not in recording.followed]

@@ -16,7 +16,7 @@ from bothends.explorer.findings.calls import is_effect
 from bothends.explorer.findings.candidates import OF_CALLS, FindingCandidate
 from bothends.explorer.findings.causes import FailedRunEvidence, FindingCause, cause_of
 from bothends.explorer.findings.damage import FailedRunDamage, narrowed
-from bothends.explorer.findings.harms import HarmKind, HarmTriggerKind, ObservedHarm
+from bothends.explorer.findings.harms import HarmKind, HarmTriggerKind, ObservedHarm, by_row
 from bothends.explorer.findings.reports import UNCHECKED, Finding
 from bothends.explorer.findings.standalone_causes import standalone_cause_of
 from bothends.explorer.loops.code import StandaloneUserCode
@@ -144,6 +144,8 @@ class FindingCollector:
         self._by_simple_faults |= {harm.effect for harm in harms if not harm.by.is_compound}
         harms |= {further for harm in harms for further in self._places.note(evidence, harm)}
         harms = {harm for harm in harms if not self.baseline.accept(consumer, harm)}
+        if evidence.ending.recording.noted("differs"):  # baselines of 0.3 have an error page as a swallowed error
+            harms -= {harm for harm in harms if self.baseline.accept(consumer, harm._replace(by=HarmTriggerKind.SWALLOWED))}
         if not harms:
             return False
         if harms != damage.harms:
@@ -203,8 +205,9 @@ class FindingCollector:
         if (left := len(reported[FINDINGS_MAX:]) + len(chosen[FINDINGS_MAX:])) > 0:
             self.notes.append(f"only the {FINDINGS_MAX} worst findings are shown, and {left} more are left out")
         return [
-            replace(entry.finding, runs=max(entry.runs, 1), harms=tuple(map(str, _by_rank(entry.harms))))
+            replace(entry.finding, runs=max(entry.runs, 1), harms=tuple(map(str, harms)), observed=tuple(harms))
             for entry in reported[:FINDINGS_MAX]
+            for harms in [_by_rank(by_row(entry.harms))]
         ]
 
     def _add_those_without_faults(self, reported: list[_ReportedFinding]) -> None:

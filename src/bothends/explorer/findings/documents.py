@@ -39,6 +39,7 @@ def _report(report: Report) -> dict[str, Any]:
         "notes": list(report.notes),
         "not_tried": list(report.not_tried),
         "findings": [_finding(finding) for finding in report.findings],
+        "recommendations": [recommendation._asdict() for recommendation in report.recommendations],
         "could_not_check": [_finding(reason) for reason in report.unchecked],
         "accepted": [_entry(entry) for entry in report.accepted],
         "stale": [_entry(entry) for entry in report.stale],
@@ -88,7 +89,7 @@ def _line(line: FindingStoryLine) -> dict[str, Any]:
     return document
 
 
-def as_junit(name: str, reports: Sequence[Report]) -> str:
+def as_junit(name: str, reports: Sequence[Report], *, full: bool = False) -> str:
     """Formats each case as a JUnit test case, whose findings are its failure. What could not be checked is its error."""
     attributes = {
         "name": f"bothends check {name}",
@@ -100,7 +101,7 @@ def as_junit(name: str, reports: Sequence[Report]) -> str:
     suite = ElementTree.Element("testsuite", attributes)
     for report in reports:
         case = ElementTree.SubElement(suite, "testcase", {"classname": name, "name": report.name})
-        text = _without_controls(as_text(report))
+        text = _without_controls(as_text(report, full=full))
         for tag, prefix, entries in (("failure", "", report.findings), ("error", "could not check: ", report.unchecked)):
             for first in entries[:1]:
                 about = {"type": first.cause.name.lower(), "message": _without_controls(prefix + first.title)}

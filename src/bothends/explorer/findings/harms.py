@@ -121,6 +121,12 @@ class ObservedHarm(NamedTuple):
             return 3
         return 0 if self.tables[0].startswith(_OUTSIDE) else 4
 
+    @property
+    def spellings(self) -> list[str]:
+        """The texts that accept this harm in a baseline: its own, and for a column those of its whole row."""
+        rows = [self._replace(column="*", how=how) for how in (self.how, HarmKind.LOST)] if self.column else []
+        return [str(harm) for harm in (self, *rows)]
+
     def covers(self, other: ObservedHarm) -> bool:
         """Returns whether a finding that shows this harm shows ``other`` too. For example, a lost row includes the loss of its
         columns."""
@@ -130,6 +136,17 @@ class ObservedHarm(NamedTuple):
             self.how is HarmKind.LOST and other.how in (HarmKind.LOST, HarmKind.DIFFERENT) and self.column in ("", other.column)
         )
         return self.tables == other.tables and (is_part or self.effect == other.effect)
+
+
+def by_row(harms: Iterable[ObservedHarm]) -> set[ObservedHarm]:
+    """Replaces the harms of several columns of one table by one harm, such as ``orders.* lost by a race``."""
+    groups: dict[ObservedHarm, list[ObservedHarm]] = {}
+    for harm in harms:
+        groups.setdefault(harm._replace(column="*", how=HarmKind.LOST) if harm.column else harm, []).append(harm)
+    return {
+        group[0] if len(group) == 1 else row._replace(how=min(group, key=lambda harm: harm.rank).how)
+        for row, group in groups.items()
+    }
 
 
 def _without_secrets(name: str) -> str:

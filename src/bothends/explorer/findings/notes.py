@@ -1,15 +1,19 @@
 """Says what an exploration could not judge, and what it has not tried."""
 
-from collections.abc import Iterable, Iterator, Mapping
+import shlex
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import PurePosixPath
 
 from bothends.explorer.databases import is_postgresql
 from bothends.explorer.databases.saved_states import DEAD
 from bothends.explorer.files.changes import KEEPS
-from bothends.explorer.findings.calls import between_commits
+from bothends.explorer.findings.attempts import subjects_of
+from bothends.explorer.findings.calls import between_commits, is_effect
 from bothends.explorer.findings.references import ReferenceRunComparer
 from bothends.explorer.simulations import CheckerSimulation, SimulatedRunResult
 from bothends.explorer.timers import ENDLESS, GENERATIONS_MAX
-from bothends.explorer.world.boundaries import FaultPointKind
+from bothends.explorer.world.boundaries import FaultBoundary, FaultPointKind
 from bothends.explorer.world.meetings import AFTERWARDS, kind_of_message
 from bothends.explorer.world.outside import shown
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder, RunTimelineEvent
@@ -18,6 +22,7 @@ from bothends.service import Consumer
 from bothends.testing.stand_ins import DuplicateCallCountMode
 
 NAMES_MAX = 10
+_BULK_MIN = 20
 
 
 def listed(names: Iterable[str]) -> str:
@@ -51,8 +56,9 @@ def notes(simulation: CheckerSimulation, undisturbed: SimulatedRunResult, consum
     for b in keyed:
         messages.setdefault(b.call, set()).update({b.message} - {AFTERWARDS})
     if shared := [b.text for b in keyed if len(messages[b.call]) > 1]:
-        yield f"several messages make the same call with the same key, so it takes effect only once: {listed(shared)}"
+        yield f"several runs make the same call with the same key, so it takes effect only once: {listed(shared)}"
     yield from _idle_items(simulation, undisturbed.recording)
+    yield from _bulk(undisturbed.recording.boundaries, simulation.ignore)
     for row in undisturbed.saved_state.rows.get(DEAD, ()):
         yield f"undisturbed, {row[1]} ends as a dead letter of {row[0]}: {row[2]}"
     for occurrence in undisturbed.recording.occurrences:
@@ -62,6 +68,21 @@ def notes(simulation: CheckerSimulation, undisturbed: SimulatedRunResult, consum
         yield f"undisturbed, {listed(raised)}; it is made again, and what that attempt skips is not checked"
     if logged := [occurrence.text for occurrence in undisturbed.recording.noted("logs")]:
         yield f"undisturbed, the code logs an error: {listed(logged)}"
+
+
+def _bulk(steps: Sequence[FaultBoundary], ignored: Sequence[str]) -> Iterator[str]:
+    """Yields a note if the changes of one folder or table are most of a long run, and the code also changes something else."""
+    effects = list(filter(is_effect, steps))
+    counts: Counter[str] = Counter()
+    for b in effects:
+        if b.call is None:
+            counts.update(subjects_of([b]))
+        elif b.call.effect is DuplicateCallCountMode.FILE:
+            counts.update(str(folder) for folder in PurePosixPath(b.call.arguments[0][1]).parents if folder.name)
+    bulky = [name for name, count in counts.items() if max(len(steps) / 2, _BULK_MIN) < count < len(effects)]
+    if bulky and (name := max(bulky, key=len)) not in ignored:  # the longest is the innermost folder
+        hint = f"if it is an index, a cache or a log, add --ignore {shlex.quote(name)}"
+        yield f"{counts[name]} of {len(steps)} boundaries change {shown('path', name)}; {hint}"
 
 
 def _errors_of_calls(simulation: CheckerSimulation, undisturbed: SimulatedRunResult) -> list[RunTimelineEvent]:

@@ -4,7 +4,16 @@ import re
 from collections.abc import Iterator, Sequence
 from html import escape
 
-from bothends.explorer.findings.reports import Finding, Report, baseline_lines, guard_line, reference_of, summary
+from bothends.explorer.findings.reports import (
+    Finding,
+    Report,
+    advice_of,
+    baseline_lines,
+    guard_line,
+    reference_of,
+    story_to_show,
+    summary,
+)
 from bothends.explorer.findings.stories import FindingStoryLine, relative
 
 _CODE = re.compile("`([^`]+)`")
@@ -16,7 +25,7 @@ _STYLE = """
   #ff7b6b; --again: #f0b85a; --good: #6fcf97; } }
 body { font: 15px/1.5 system-ui, sans-serif; color: var(--ink); background: var(--paper); max-width: 68rem; margin: 2rem auto;
   padding: 0 1rem; overflow-wrap: anywhere; }
-p code, dd code { background: color-mix(in srgb, var(--line) 35%, transparent); border-radius: 3px; padding: 0 0.2em; }
+p code, dd code, li code { background: color-mix(in srgb, var(--line) 35%, transparent); border-radius: 3px; padding: 0 0.2em; }
 h1 { font-size: 1.5rem; } h2 { font-size: 1.2rem; margin-top: 2.5rem; } h3 { font-size: 1.05rem; margin-top: 2rem; }
 .quiet { color: var(--quiet); } .bad { color: var(--bad); } .good { color: var(--good); }
 .unchecked { color: var(--again); }
@@ -35,12 +44,12 @@ code { font-family: ui-monospace, monospace; font-size: 0.92em; } dt { font-weig
 """
 
 
-def as_page(name: str, reports: Sequence[Report]) -> str:
+def as_page(name: str, reports: Sequence[Report], *, full: bool = False) -> str:
     """Returns a complete HTML page that shows the ``reports`` of the application ``name``."""
-    return "\n".join(_page(name, reports)) + "\n"
+    return "\n".join(_page(name, reports, full)) + "\n"
 
 
-def _page(name: str, reports: Sequence[Report]) -> Iterator[str]:
+def _page(name: str, reports: Sequence[Report], full: bool) -> Iterator[str]:
     yield "<!doctype html>"
     yield f'<html lang="en"><head><meta charset="utf-8"><title>bothends check {escape(name)}</title>'
     yield '<meta name="viewport" content="width=device-width, initial-scale=1">'
@@ -53,29 +62,15 @@ def _page(name: str, reports: Sequence[Report]) -> Iterator[str]:
         if report.ok:
             yield f'<p class="quiet">not tried: {_prose("; ".join(report.not_tried))}</p>'
         for finding in report.findings:
-            yield from _finding(finding)
+            yield f"<section><h3>{_prose(finding.title)}</h3>"
+            yield from _evidence(finding, "harm", "<br>".join(map(escape, finding.harms)), full)
+        for heading, steps in advice_of(report):
+            items = "".join(f"<li>{_prose(step)}</li>" for step in steps)
+            yield f"<h3>{heading.capitalize()}</h3>" + (f"<ol>{items}</ol>" if len(steps) > 1 else f"<p>{_prose(steps[0])}</p>")
         for reason in report.unchecked:
-            yield from _reason(reason)
+            yield f'<section><h3 class="unchecked">Could not check: {_prose(reason.title)}</h3>'
+            yield from _evidence(reason, "to check it", _prose(reason.remedy), full)
     yield "</body></html>"
-
-
-def _finding(finding: Finding) -> Iterator[str]:
-    yield f"<section><h3>{_prose(finding.title)}</h3>"
-    yield from _evidence(finding)
-    if finding.harms:
-        yield f"<dt>harm</dt><dd>{'<br>'.join(map(escape, finding.harms))}</dd>"
-    yield from _advice("remedy", finding)
-
-
-def _reason(reason: Finding) -> Iterator[str]:
-    yield f'<section><h3 class="unchecked">Could not check: {_prose(reason.title)}</h3>'
-    yield from _evidence(reason)
-    yield from _advice("to check it", reason)
-
-
-def _advice(heading: str, finding: Finding) -> Iterator[str]:
-    yield f"<dt>{heading}</dt><dd>{_prose(finding.remedy)}</dd>"
-    yield f'<dt>more</dt><dd class="quiet">{escape(reference_of(finding.cause))}</dd></dl></section>'
 
 
 def _prose(text: str) -> str:
@@ -88,14 +83,17 @@ def _unquoted(text: str) -> str:
     return _CODE.sub(r"\1", text)
 
 
-def _evidence(finding: Finding) -> Iterator[str]:
+def _evidence(finding: Finding, term: str, html: str, full: bool) -> Iterator[str]:
+    """Yields the rest of a finding's section, with one more ``term`` and its ``html``."""
     if finding.where is not None:
         yield f"<p>at <code>{escape(relative(finding.where))}</code>, in <code>{escape(finding.where.function)}</code></p>"
     if finding.story:
-        yield from _timeline(finding.story)
+        yield from _timeline(story_to_show(finding, full))
     yield "<dl><dt>in the end</dt>" if finding.ending else "<dl>"
     for ended in finding.ending:
         yield f"<dd><code>{escape(_unquoted(ended))}</code></dd>"
+    yield f"<dt>{term}</dt><dd>{html}</dd>" if html else ""
+    yield f'<dt>more</dt><dd class="quiet">{escape(reference_of(finding.cause))}</dd></dl></section>'
 
 
 def _timeline(story: Sequence[FindingStoryLine]) -> Iterator[str]:

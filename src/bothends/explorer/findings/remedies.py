@@ -29,22 +29,25 @@ _INBOX = (
     'make all changes in one transaction, under `if service.inbox.add(db, "payments", id=id):`, with an id that each copy has'
 )
 _MARK = {
-    Trait.PLAIN | Trait.DJANGO: "begin one `transaction.atomic()` with `_, is_new = Handled.objects.get_or_create(id=id)`, "
-    "for an id that each copy has, and make the changes only if the row is new",
-    Trait.PLAIN | Trait.SQLALCHEMY: "begin the transaction with `session.add(Handled(id=id)); session.flush()`, for an id "
-    "that each copy has, and skip the changes if that raises IntegrityError",
-    Trait.PLAIN: "begin the transaction with `insert into handled (id) values (...) on conflict do nothing`, for an id that "
-    "each copy has, and skip the changes if no row was written",
+    Trait.PLAIN | Trait.DJANGO: "before the changes, in their `transaction.atomic()`, record the id in a new table, and skip "
+    "them unless it is new: `_, is_new = Handled.objects.get_or_create(id=id)`",
+    Trait.PLAIN | Trait.SQLALCHEMY: "before the changes, in their transaction, record the id in a new table, and skip them if "
+    "that raises IntegrityError: `session.add(Handled(id=id)); session.flush()`",
+    Trait.PLAIN: "before the changes, in their transaction, record the id in a new table, and skip them if no row was "
+    "written: `insert into handled (id) values (...) on conflict do nothing`",
     Trait.OWN: _INBOX,
 }
 _LOCK = "before anything is read, lock one row that both need and that exists already"
-_ROW_FOR_IT = f"write a row for {_CALL} in the request's transaction, which a periodic task sends; name that task with --then"
+_ROW_FOR_IT = (
+    f"in place of {_CALL}, write a row with the arguments in that transaction; let a periodic task make each row's call and "
+    "then delete that row, and name that task with --then"
+)
 _ALSO_IN_A_RETRY = "also where a retry finds the work done, instead of returning early"
 
 _REMEDIES: Mapping[FindingCause, Mapping[Trait, str]] = {
     FindingCause.CALL_WITHOUT_KEY: {
-        Trait.MAIL: "a mail server takes no key, so a retry can always repeat a mail; if a copy does no harm, say so: "
-        f"`--ignore {_CALL}`",
+        Trait.MAIL: "a mail server takes no key, so a crash right after sending can always repeat one mail; accept that: "
+        f"`--baseline baseline.toml --accept '{_CALL} doubled: a mail takes no key'`",
         Trait.BATCH: _BATCH_KEY,
         Trait.ONCE: _ONCE_KEY,
         Trait.QUEUE: "give the job an id that is the same in every attempt, by which the queue or the job drops a copy, and "
@@ -79,8 +82,8 @@ _REMEDIES: Mapping[FindingCause, Mapping[Trait, str]] = {
     },
     FindingCause.BEFORE_COMMIT: {
         Trait.BATCH: "emit an event instead, `ctx.emit(event, cause=order)`, and make the call in that event's handler",
-        Trait.OWN | Trait.DJANGO: "make the call after the commit: `transaction.on_commit(lambda: ...)`",
-        Trait.OWN: "make the call after the commit",
+        Trait.OWN | Trait.DJANGO: f"call {_CALL} after the commit, {_ALSO_IN_A_RETRY}: `transaction.on_commit(lambda: ...)`",
+        Trait.OWN: f"call {_CALL} after the commit, {_ALSO_IN_A_RETRY}",
     },
     FindingCause.ON_COMMIT: {
         Trait.BATCH: "emit an event instead, `ctx.emit(event, cause=order)`, and do the work in that event's handler",
@@ -119,7 +122,7 @@ _REMEDIES: Mapping[FindingCause, Mapping[Trait, str]] = {
     FindingCause.NO_MARK: _MARK,
     FindingCause.MEMORY: _MARK,
     FindingCause.STALE: {
-        Trait.PLAIN: "store the message's version with the row, and change the row only for a newer one",
+        Trait.PLAIN: "store the version of the input with the row, and change the row only for a newer one",
         Trait.OWN: _INBOX,
     },
     FindingCause.OTHER_TRANSACTION: {
@@ -132,10 +135,6 @@ _REMEDIES: Mapping[FindingCause, Mapping[Trait, str]] = {
     },
     FindingCause.HALF_DONE: {
         Trait.HTTP: _ROW_FOR_IT,
-        Trait.MAIL: _ROW_FOR_IT,
-        Trait.QUEUE: _ROW_FOR_IT,
-        Trait.DJANGO: "make all changes of the request within one `transaction.atomic()`",
-        Trait.SQLALCHEMY: "make all changes of the request in one session, with one `commit()` at the end",
     },
     FindingCause.SWALLOWED: {
         Trait.THREAD: "pass the thread's error on, so that the work is tried again: submit the work to a ThreadPoolExecutor, "

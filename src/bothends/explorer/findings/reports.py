@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
-from typing import Literal
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple
 
+from bothends.explorer.findings.attempts import subject_named
 from bothends.explorer.findings.baseline_file import BaselineFileEntry
 from bothends.explorer.findings.causes import FindingCause
-from bothends.explorer.findings.stories import FindingStoryLine, relative
+from bothends.explorer.findings.harms import ObservedHarm
+from bothends.explorer.findings.stories import FindingStoryLine, relative, shortened
 from bothends.explorer.world.boundaries import Fault, FaultBoundary
 from bothends.telemetry.logs import one_line
 from bothends.testing.guard import SourceLocation
@@ -55,6 +57,10 @@ class Finding:
     """Advice for this finding, if it is more specific than the cause's remedy."""
     harms: tuple[str, ...] = ()
     """What is harmed, how and by what, the worst first: ``orders.paid lost by a crash``. A baseline accepts these."""
+    observed: tuple[ObservedHarm, ...] = field(default=(), compare=False, repr=False)
+    """The same harms as objects."""
+    plan: tuple[str, ...] = ()
+    """The steps of its function's recommendation, if that was made of several remedies."""
 
     @property
     def title(self) -> str:
@@ -66,6 +72,15 @@ class Finding:
     def remedy(self) -> str:
         """What to change."""
         return self.advice or self.cause.remedy
+
+
+class Recommendation(NamedTuple):
+    """The change to make in one function or consumer. Its ``steps`` belong together, and fix the ``findings`` with these
+    numbers, which count from 1."""
+
+    consumer: str
+    findings: tuple[int, ...]
+    steps: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +123,16 @@ class Report:
         """Whether the code could be checked, and there are no findings."""
         return not self.findings and not self.unchecked
 
+    @property
+    def recommendations(self) -> tuple[Recommendation, ...]:
+        """One recommendation for each function or consumer, unless the causes of all its findings are uncertain."""
+        chosen: dict[str, Recommendation] = {}
+        for number, finding in enumerate(self.findings, 1):
+            if steps := finding.plan or (() if finding.cause is FindingCause.OTHER else (finding.remedy,)):
+                known = chosen.setdefault(finding.consumer, Recommendation(finding.consumer, (), steps))
+                chosen[finding.consumer] = known._replace(findings=known.findings + (number,) * (known.steps == steps))
+        return tuple(chosen.values())
+
     def __bool__(self) -> bool:
         return self.ok
 
@@ -115,8 +140,9 @@ class Report:
         return as_text(self)
 
 
-def as_text(report: Report) -> str:
-    return "\n".join([*_lines(report), f"  {guard_line(report)}" if report.ok else f"\n{guard_line(report)}"])
+def as_text(report: Report, *, full: bool = False) -> str:
+    """Returns a report for a terminal. With ``full``, no story is shortened."""
+    return "\n".join([*_lines(report, full), f"  {guard_line(report)}" if report.ok else f"\n{guard_line(report)}"])
 
 
 def guard_line(report: Report) -> str:
@@ -169,11 +195,27 @@ def baseline_lines(report: Report) -> Iterator[str]:
             yield f"stale: {harm} no longer occurs in {entry.code}; remove it from the baseline with --prune"
 
 
+def story_to_show(finding: Finding, full: bool) -> Sequence[FindingStoryLine]:
+    harmed = {subject_named(table) for harm in finding.observed for table in harm.tables}
+    return finding.story if full else shortened(finding.story, harmed)
+
+
+def advice_of(report: Report) -> Iterator[tuple[str, Sequence[str]]]:
+    """Yields the heading and the steps of each recommendation, and then the reason for each finding that has none."""
+    for _, numbers, steps in report.recommendations:
+        which = f"finding{'s' * (len(numbers) > 1)} {', '.join(map(str, numbers))}"
+        yield f"recommendation for {which}" if len(report.findings) > 1 else "recommendation", steps
+    for number, finding in enumerate(report.findings, 1):
+        if not any(number in recommendation.findings for recommendation in report.recommendations):
+            why = finding.remedy if finding.cause is FindingCause.OTHER else "apply the one above first, and check again"
+            yield f"no recommendation for finding {number}", [why]
+
+
 def _counted(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
-def _lines(report: Report) -> Iterator[str]:
+def _lines(report: Report, full: bool) -> Iterator[str]:
     yield summary(report)
     for note in report.notes:
         yield f"  note: {note}"
@@ -183,35 +225,36 @@ def _lines(report: Report) -> Iterator[str]:
         yield f"  not tried: {'; '.join(report.not_tried)}"
     for number, finding in enumerate(report.findings, 1):
         yield ""
-        yield from _finding(finding, number, len(report.findings))
+        yield from _finding(finding, number, len(report.findings), full)
+    for heading, steps in advice_of(report):
+        yield f"\n{heading}:" + (f" {steps[0]}" if len(steps) == 1 else "")
+        yield from (f"  {number}. {step}" for number, step in enumerate(steps, 1) if len(steps) > 1)
     for reason in report.unchecked:
         yield ""
         yield f"could not check: {reason.title}"
-        yield from _evidence(reason)
+        yield from _evidence(reason, full)
         yield f"  to check it: {reason.remedy}"
         yield f"  more: {reference_of(reason.cause)}"
 
 
-def _finding(finding: Finding, number: int, count: int) -> Iterator[str]:
+def _finding(finding: Finding, number: int, count: int, full: bool) -> Iterator[str]:
     yield f"finding {number} of {count}: {finding.title}"
-    yield from _evidence(finding)
+    yield from _evidence(finding, full)
     for harm in finding.harms:
         yield f"  harm: {harm}"
-    yield f"  likely cause: {finding.cause.meaning}"
-    yield f"  remedy: {finding.remedy}"
     yield f"  more: {reference_of(finding.cause)}"
     if finding.runs > 1:
         yield f"  ({finding.runs} runs end like this; this is the shortest)"
 
 
-def _evidence(finding: Finding) -> Iterator[str]:
+def _evidence(finding: Finding, full: bool) -> Iterator[str]:
     if finding.where is not None:
         yield f"  at {relative(finding.where)}, in {finding.where.function}"
-    if finding.story:
+    if story := story_to_show(finding, full):
         yield ""
-    width = max((len(line.actor) for line in finding.story), default=0)
+    width = max((len(line.actor) for line in story), default=0)
     actor = None
-    for line in finding.story:
+    for line in story:
         yield _line(line, width, shown=line.actor != actor)
         actor = line.actor
     yield ""

@@ -1,26 +1,29 @@
 """Describes a failing run as a timeline, its *story*: the actions of each process, the fault, and its consequences."""
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
-from itertools import groupby, pairwise
+from collections import Counter
+from collections.abc import Iterator, Sequence, Set
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import NamedTuple
 
-from bothends.explorer.databases.saved_states import MASKED, Row, TableDifference
-from bothends.explorer.world.boundaries import RELAY, Fault, FaultBoundary, FaultPointKind, Plan
-from bothends.explorer.world.meetings import AFTERWARDS, MessageRacePlan
+from bothends.explorer.databases.saved_states import MASKED, TOUCHED, Row, TableDifference, date_in
+from bothends.explorer.files.changes import DELETED, FILES
+from bothends.explorer.findings.attempts import subjects_of
+from bothends.explorer.findings.calls import is_effect
+from bothends.explorer.world.boundaries import ARRIVALS, RELAY, WORKER, Fault, FaultBoundary, FaultPointKind, Plan
+from bothends.explorer.world.meetings import AFTERWARDS, MessageRacePlan, kind_of_message
 from bothends.explorer.world.outside import shown
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder, RunTimelineEvent
-from bothends.explorer.world.statements import describe_statement, is_housekeeping, may_write, tables_in
+from bothends.explorer.world.statements import describe_statement, is_housekeeping
 from bothends.testing.guard import SourceLocation
 
-LINES_MAX = 60
+LINES_MAX = 15
+"""Lines of a short story, including the one that says how much is left out."""
+_COLUMNS_MAX = 3
 _ROWS_MAX = 5
 _NEIGHBOURS_MAX = 3
 """Largest number of messages of one consumer that are shown completely."""
-_GETS = (FaultPointKind.DELIVER, FaultPointKind.RECEIVE, FaultPointKind.POLL)
 _BROKER, _CLOCK = "broker", "clock"
-_FOLD_FROM = 4
-_TABLES_MAX = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +36,25 @@ class FindingStoryLine:
     where: SourceLocation | None = None
     kind: str = "step"
     """``step``, ``fault``, ``again`` (a step that is repeated after a fault), or ``outcome``."""
+    step: FaultBoundary | None = field(default=None, compare=False, repr=False)
+
+
+class _StoryWords(NamedTuple):
+    """How a story speaks of whoever sends the work, which depends on the kind of code that is checked."""
+
+    sender: str
+    process: str = WORKER
+    confirms: str = "acknowledges"
+    loses: str = "the acknowledgement is lost: the broker delivers again"
+    repeats: str = "delivers again what was not acknowledged"
+
+
+_WORDS = {
+    "request": _StoryWords("client", "server", "answers", "the answer never reaches the client", "repeats the request"),
+    "call": _StoryWords("caller", "process", "returns from", "the caller never learns that it has returned", "calls it again"),
+    "task": _StoryWords(_BROKER),
+    "message": _StoryWords("sender"),
+}
 
 
 _FAULT_TEXTS = {
@@ -43,13 +65,12 @@ _FAULT_TEXTS = {
     Fault.TIMES_OUT: "this times out, and did not happen",
     Fault.STATUS_503: "this is answered with status 503, and did not happen",
     Fault.STATUS_504: "this happens, but a proxy answers with status 504",
-    Fault.LOST_ACK: "the acknowledgement is lost: the broker delivers again",
     Fault.DUPLICATE: "a second copy of it comes",
     Fault.DELAYED_COPY: "a second copy of it is on its way, and comes late",
     Fault.UNREADABLE: "its body is neither JSON nor text",
     Fault.TIMER: "the timer commits the offset now, and then the process dies",
-    Fault.MEETS: "before it goes on, another worker begins",
-    Fault.CRASH_MEETS: "the process dies here, after this is done; another message comes before the retry",
+    Fault.MEETS: "before it goes on, a second one begins",
+    Fault.CRASH_MEETS: "the process dies here, after this is done; another one comes before the retry",
     Fault.CRASH_FOR_A_DAY: "the process dies here, after this is done, and is down until the next day",
     Fault.OVERTAKEN: "it is held back, and later versions of its key come first",
     Fault.LATE: "its run begins after midnight, just before the next one",
@@ -70,21 +91,19 @@ def story_of(
         for b in recording.boundaries
         if any((b.consumer, m) in about for m in recording.members(b.message))
     }
-    sender = "sender" if any(b.kind is FaultPointKind.RECEIVE for b in recording.boundaries) else _BROKER
+    first = next((b.message for b in recording.boundaries if b.kind is FaultPointKind.RECEIVE), "")
+    words = _WORDS.get(kind_of_message(first), _StoryWords(_BROKER))
     lines: list[FindingStoryLine] = []
     attempts = _RetriedStepDetector(recording)
-    folded = folded_reads(recording.boundaries, plan)
     last: tuple[FaultBoundary, int] | None = None
     for item in recording.in_order():
         if not isinstance(item, FaultBoundary):
             attempts.end_if(item.kind in ("starts", "outcome", "raises", "retries", "undone") and not item.beside)
-            is_the_end = sender != _BROKER and not any(b.kind in _GETS for b in recording.boundaries[item.after :])
-            lines += _of_occurrence(item, about, sender, is_the_end)
+            is_the_end = bool(first) and not any(b.kind in ARRIVALS for b in recording.boundaries[item.after :])
+            lines += _of_occurrence(item, about, words, is_the_end)
             continue
-        attempts.end_if(item.kind in _GETS and not item.beside)
-        step_lines = list(_of_boundary(item, plan, about, attempts.repeats(item)))
-        if step_lines and item.number in folded:
-            step_lines = [FindingStoryLine(_actor(item), text)] if (text := folded[item.number]) else []
+        attempts.end_if(item.kind in ARRIVALS and not item.beside)
+        step_lines = list(_of_boundary(item, plan, about, attempts.repeats(item), words))
         if marked is not None and item is marked[0]:
             step_lines.append(FindingStoryLine(_actor(item), marked[1], item.where, "fault"))
         if step_lines and lines and step_lines[0].text == lines[-1].text == "writes the inbox row" and item.users:
@@ -94,24 +113,51 @@ def story_of(
         last, lines[at:at] = (item, len(lines)), step_lines
     while lines and lines[-1].actor == _CLOCK:
         lines.pop()
-    lines = _without_equal_attempts(lines)
-    if len(lines) > LINES_MAX:
-        lines[LINES_MAX // 2 : -(LINES_MAX // 2)] = [FindingStoryLine("", f"... {len(lines) - LINES_MAX} lines ...")]
     return lines
 
 
-def _without_equal_attempts(lines: list[FindingStoryLine]) -> list[FindingStoryLine]:
-    """Shortens a timeline: of three or more consecutive attempts with the same lines, it keeps the first and says how many
-    follow."""
-    ends = [n + 1 for n, line in enumerate(lines) if line.kind == "outcome"]
-    kept: list[FindingStoryLine] = []
-    for attempt, equal in groupby(lines[start:end] for start, end in pairwise([0, *ends, len(lines)])):
-        count = len(list(equal))
-        if count < 3:
-            kept += attempt * count
+def shortened(story: Sequence[FindingStoryLine], harmed: Set[str]) -> list[FindingStoryLine]:
+    """Returns a story of at most ``LINES_MAX`` lines. It always has the faults, and prefers the steps that concern the
+    ``harmed`` tables and calls, and those that are near a fault."""
+    if len(story) <= LINES_MAX:
+        return list(story)
+    weights = _weigh(story, harmed)
+    faults = [n for n, line in enumerate(story) if line.kind == "fault"] or [len(story)]
+    ranked = sorted(range(len(story)), key=lambda n: (-weights[n], min(abs(n - fault) for fault in faults)))
+    kept = [story[n] for n in sorted(ranked[: LINES_MAX - 1]) if weights[n]]
+    return [*kept, FindingStoryLine("", f"({len(kept)} of {len(story)} lines; --full-story prints all, as does pytest -vv)")]
+
+
+def _weigh(story: Sequence[FindingStoryLine], harmed: Set[str]) -> list[int]:
+    """Returns how much each line tells, from 0 to 5. Of like steps in one attempt, only the first write and the last read
+    count, since the code's decisions rest on that read."""
+    weights = [0] * len(story)
+    attempts: Counter[str] = Counter()
+    told: Counter[tuple[str, str]] = Counter()
+    chosen: dict[tuple[object, ...], tuple[int, int]] = {}
+    for n, line in enumerate(story):
+        step = line.step
+        told[line.actor, line.text] += 1
+        attempts[line.actor] += step is not None and step.kind in ARRIVALS
+        attempt = line.actor, attempts[line.actor]
+        if step is None or step.kind in ARRIVALS:
+            weights[n] = 3 if told[line.actor, line.text] <= 2 else 0
+        elif attempts[line.actor] > 3 or step.kind is FaultPointKind.BEGIN:
+            continue
+        elif step.users and step.kind in (FaultPointKind.SQL, FaultPointKind.CALL):
+            subjects = subjects_of([step])
+            if is_effect(step) or step.call is not None:
+                chosen.setdefault((attempt, subjects), (n, 4 if subjects & harmed else 2))
+            else:
+                chosen[attempt, "read", subjects & harmed] = n, 3 if subjects & harmed else 1
         else:
-            kept += [*attempt, FindingStoryLine(attempt[-1].actor, f"... {count - 1} more attempts like this ...")]
-    return kept
+            chosen[attempt, line.text] = n, 2 if step.users or step.kind is FaultPointKind.COMMIT else 1
+    for n, weight in chosen.values():
+        weights[n] = weight
+    weights[-1] = 4
+    for n in (n for n, line in enumerate(story) if line.kind == "fault"):
+        weights[max(n - 1, 0)] = weights[n] = 5
+    return weights
 
 
 class _RetriedStepDetector:
@@ -149,7 +195,7 @@ def _relevant_messages(recording: FaultInjectingRunRecorder, plan: Plan) -> set[
     if isinstance(plan, MessageRacePlan):
         about.add(plan.other)
     if recording.last_fault in (Fault.REORDER, Fault.OVERTAKEN, Fault.DELAYED_COPY, Fault.FIRES_FIRST):  # and the later ones
-        about |= {(b.consumer, b.message) for b in recording.boundaries[recording.applied[-1].number :] if b.kind in _GETS}
+        about |= {(b.consumer, b.message) for b in recording.boundaries[recording.applied[-1].number :] if b.kind in ARRIVALS}
     if not about and not recording.noted("outcome"):
         return {(b.consumer, b.message) for b in recording.boundaries if b.users}
     seen: set[tuple[str, str]] = set()
@@ -164,16 +210,16 @@ def _relevant_messages(recording: FaultInjectingRunRecorder, plan: Plan) -> set[
 
 
 def _of_boundary(
-    boundary: FaultBoundary, plan: Plan, about: set[tuple[str, str]], repeated: bool
+    boundary: FaultBoundary, plan: Plan, about: set[tuple[str, str]], repeated: bool, words: _StoryWords
 ) -> Iterator[FindingStoryLine]:
     fault = plan.get(boundary.number)
     actor = _actor(boundary)
-    text = _text(boundary)
+    text = f"{words.confirms} {boundary.text}" if boundary.kind is FaultPointKind.ACK else _text(boundary)
     is_struck = fault is not None and (fault is not Fault.MEETS or text != "keeps its books")
     if text is not None and (is_struck or _is_shown(boundary, about)):
-        yield FindingStoryLine(actor, text, boundary.where, "again" if repeated else "step")
+        yield FindingStoryLine(actor, text, boundary.where, "again" if repeated else "step", boundary)
     if fault is not None:
-        yield FindingStoryLine(actor, _FAULT_TEXTS[fault], boundary.where, "fault")
+        yield FindingStoryLine(actor, _FAULT_TEXTS.get(fault, words.loses), boundary.where, "fault")
 
 
 def _actor(item: FaultBoundary | RunTimelineEvent) -> str:
@@ -221,10 +267,8 @@ def _text(boundary: FaultBoundary) -> str | None:
         return f"publishes {boundary.text}"
     if kind is FaultPointKind.STORE:
         return f"stores the offset of {boundary.text}, for the timer to commit"
-    if kind in _GETS:
+    if kind in ARRIVALS:
         return f"gets {boundary.text}"
-    if kind is FaultPointKind.ACK:
-        return f"acknowledges {boundary.text}"
     if kind is FaultPointKind.CALL:
         return f"calls {boundary.text}"
     if kind is FaultPointKind.DUE:
@@ -233,12 +277,13 @@ def _text(boundary: FaultBoundary) -> str | None:
 
 
 def _of_occurrence(
-    occurrence: RunTimelineEvent, about: set[tuple[str, str]], sender: str, is_the_end: bool
+    occurrence: RunTimelineEvent, about: set[tuple[str, str]], words: _StoryWords, is_the_end: bool
 ) -> Iterator[FindingStoryLine]:
+    process = words.process if occurrence.process == WORKER else occurrence.process
     if occurrence.kind == "starts":
-        yield FindingStoryLine(occurrence.process, "starts again, with nothing in memory", None, "step")
+        yield FindingStoryLine(process, "starts again, with nothing in memory")
         if occurrence.process != RELAY:
-            yield FindingStoryLine(sender, "sends nothing again" if is_the_end else "delivers again what was not acknowledged")
+            yield FindingStoryLine(words.sender, "sends nothing again" if is_the_end else words.repeats)
     elif occurrence.kind == "outcome" and (occurrence.consumer, occurrence.message) in about:
         yield FindingStoryLine(_actor(occurrence), f"{occurrence.message}: {occurrence.text}", None, "outcome")
     elif occurrence.kind == "raises":
@@ -248,7 +293,7 @@ def _of_occurrence(
     elif occurrence.kind == "passes":
         yield FindingStoryLine(occurrence.consumer or _CLOCK, occurrence.text)
     elif occurrence.kind == "forgets":
-        yield FindingStoryLine(occurrence.process, f"what was in memory is lost: {occurrence.text}")
+        yield FindingStoryLine(process, f"what was in memory is lost: {occurrence.text}")
     elif occurrence.kind == "waits":
         yield FindingStoryLine(_actor(occurrence), occurrence.text)
 
@@ -276,12 +321,31 @@ def describe(difference: TableDifference, other: str = "") -> list[str]:
     lacks, has = (f"only {other}", "only here") if other else ("missing", "one too many")
     missing = difference.missing
     surplus = difference.surplus
+    if difference.table == FILES:
+        return _describe_files(difference)
     if pairs := _changed_rows(missing, surplus):
         return [_change(difference, changes, *pair) for pair in pairs]
     lines = [f"{difference.table}: {lacks} {_row(difference.columns, row)}" for row in missing[:_ROWS_MAX]]
     lines += [f"{difference.table}: {has} {_row(difference.columns, row)}" for row in surplus[:_ROWS_MAX]]
     left = len(missing) + len(surplus) - len(lines)
     return [*lines, f"{difference.table}: ... and {left} more rows"] if left > 0 else lines
+
+
+def _describe_files(difference: TableDifference) -> list[str]:
+    expected, actual = ({row[0]: row[1:] for row in rows} for rows in (difference.missing, difference.surplus))
+    lines = []
+    for path in sorted(expected | actual):
+        should, does = expected.get(path), actual.get(path)
+        if should and should[0] == DELETED:
+            state = "was not deleted"
+        elif does and does[0] == DELETED:
+            state = "was deleted, and should be there"
+        elif should and does:
+            state = f"has {does[1]} lines instead of {should[1]}" if does[1] != should[1] else "has other content"
+        else:
+            state = "was not written" if should else "is one too many"
+        lines.append(f"the file {shown('path', path)} {state}")
+    return lines[:_ROWS_MAX] + [f"... and {len(lines) - _ROWS_MAX} more files"] * (len(lines) > _ROWS_MAX)
 
 
 def _changed_rows(missing: Sequence[Row], surplus: Sequence[Row]) -> list[tuple[Row, Row]]:
@@ -302,9 +366,10 @@ def _changed_rows(missing: Sequence[Row], surplus: Sequence[Row]) -> list[tuple[
 def _change(difference: TableDifference, changes: str, old: Row, new: Row) -> str:
     values = list(zip(difference.columns, old, new, strict=False))
     same = [f"{name}={shown(name, before)}" for name, before, after in values if before == after != MASKED]
-    changed = [
-        changes.format(name, shown(name, after), shown(name, before)) for name, before, after in values if before != after
-    ]
+    values.sort(key=lambda value: MASKED in value or bool(date_in(value[1]) or TOUCHED.search(value[0])))  # times come last
+    changed = [changes.format(name, shown(name, now), shown(name, before)) for name, before, now in values if before != now]
+    if len(changed) > _COLUMNS_MAX + 1:
+        changed[_COLUMNS_MAX:] = [f"and {len(changed) - _COLUMNS_MAX} more columns differ"]
     return f"{difference.table}{' (' + ', '.join(same[:3]) + ')' if same else ''}: {', '.join(changed)}"
 
 
@@ -321,41 +386,3 @@ def relative(where: SourceLocation) -> str:
     except ValueError:
         path = Path(path.name)
     return f"{path}:{where.line}"
-
-
-def folded_reads(boundaries: Sequence[FaultBoundary], plan: Plan) -> dict[int, str | None]:
-    """Returns the boundary numbers of the SELECT statements that a finding's timeline leaves out. The first of each folded
-    sequence maps to a summary, the others to None.
-
-    The last read of a sequence stays, and so does the last read of each table that the run writes, since the code's decisions
-    rest on these.
-
-    Folding long sequences of reads, such as those of a login or of an ORM's lazy loading, shortens the timeline.
-    """
-    visible = [b for b in boundaries if b.number in plan or not is_housekeeping(b.text)]
-    statements = [b.text for b in visible if b.users and b.kind is FaultPointKind.SQL]
-    written = {name for text in statements if may_write(text) for name in tables_in(text)}
-    folded: dict[int, str | None] = {}
-    for (is_read, _), group in groupby(visible, lambda b: (_is_read(b) and b.number not in plan, b.beside)):
-        reads = list(group) if is_read else []
-        kept = {name: b.number for b in reads for name in tables_in(b.text) & written}
-        hidden = [b for b in reads[:-1] if b.number not in kept.values()]
-        if len(hidden) >= _FOLD_FROM:
-            folded |= dict.fromkeys(b.number for b in hidden)
-            folded[hidden[0].number] = _describe_reads(hidden)
-    return folded
-
-
-def _is_read(b: FaultBoundary) -> bool:
-    return (
-        b.users
-        and b.kind is FaultPointKind.SQL
-        and describe_statement(b.text, users=True).lower().startswith("select")
-        and not may_write(b.text)
-    )
-
-
-def _describe_reads(reads: Sequence[FaultBoundary]) -> str:
-    tables = list(dict.fromkeys(name for b in reads for name in sorted(tables_in(b.text))))
-    names = ", ".join([*tables[:_TABLES_MAX], *(["…"] if len(tables) > _TABLES_MAX else [])])
-    return f"... {len(reads)} reads{' of ' + names if names else ''} ..."

@@ -7,10 +7,9 @@ from dataclasses import dataclass, field
 from bothends.explorer.databases.saved_states import VaryingColumnMasks
 from bothends.explorer.findings.attempts import subject_named
 from bothends.explorer.simulations import SimulatedRunResult
-from bothends.explorer.world.boundaries import Fault, FaultPointKind, Plan
+from bothends.explorer.world.boundaries import ARRIVALS, Fault, Plan
 from bothends.explorer.world.meetings import FreshMemoryPerAttemptPlan
 
-_GETS = (FaultPointKind.DELIVER, FaultPointKind.RECEIVE, FaultPointKind.POLL)
 _UNSET = re.compile(r"\b(Attribute|Name|Type|Key|Runtime)Error\b")
 """Matches the errors that code raises if it misses something that was set when its process started."""
 
@@ -28,7 +27,7 @@ class DiagnosticRuns:
     def with_copy(self, consumer: str, message: str) -> SimulatedRunResult:
         """Returns the run in which ``consumer`` gets a duplicate right after ``message``, or after its first message if it
         never gets that one."""
-        gets = [b for b in self.undisturbed.recording.boundaries if b.kind in _GETS and b.consumer == consumer]
+        gets = [b for b in self.undisturbed.recording.boundaries if b.kind in ARRIVALS and b.consumer == consumer]
         if not gets:
             return self.undisturbed
         number = next((b for b in gets if b.message in message.split(" + ")), gets[0]).number

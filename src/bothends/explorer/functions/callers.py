@@ -86,6 +86,8 @@ def _web_caller(code: Any, samples: list[object]) -> CheckerFunctionCaller:
 class CeleryTaskTestCaller(CheckerFunctionCaller):
     """Calls a Celery task through Celery's own tracer, so that its retries, signals and failure handlers work."""
 
+    noun = "task"
+
     def __init__(self, task: Any, samples: list[object]) -> None:
         super().__init__(task, samples)
         self.acknowledges_first = not task.acks_late
@@ -120,7 +122,7 @@ class CeleryTaskTestCaller(CheckerFunctionCaller):
 
 
 class DjangoTaskCaller(CheckerFunctionCaller):
-    """Calls the function of a task of Django's tasks framework, with a minimal context if it takes one."""
+    """Calls a Django task's function, with a minimal context if it takes one."""
 
     def __init__(self, task: Any, samples: list[object]) -> None:
         super().__init__(task, samples)
@@ -142,6 +144,8 @@ class FastStreamTestCaller(CheckerFunctionCaller):
 
     FastStream has no public way to do that without running other subscribers too, so this uses internals of 0.6 and 0.7.
     """
+
+    noun = "message"
 
     def __init__(self, handler: Any, samples: list[object]) -> None:
         super().__init__(handler, samples)

@@ -27,6 +27,7 @@ from bothends.explorer.functions.connection_holders import ScratchConnectionProx
 from bothends.explorer.functions.expressions import CompiledCliCallArguments
 from bothends.explorer.functions.samples import SampleCallArguments
 from bothends.explorer.loops.code import Rejected, StandaloneUserCode, UnreachedCodeReason
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 
 _DRIVERS = ("sqlalchemy.", "sqlite3", "psycopg", "aiosqlite")
 _ITEMS_MAX = 10_000
@@ -45,6 +46,8 @@ class CheckerFunctionCaller(StandaloneUserCode):
     override ``send``.
     """
 
+    noun = "call"
+
     def __init__(self, function: Any, samples: list[object], title: str = "") -> None:
         super().__init__(function, messages=samples, is_plain=True)
         self._title = title
@@ -58,6 +61,7 @@ class CheckerFunctionCaller(StandaloneUserCode):
         """Returns the replacement for a connection or a session during the check, or None for other values."""
         self.unrecorded: Callable[[], AbstractContextManager[None]] = nullcontext
         """Returns a context manager within which nothing is recorded and no fault is injected, for start-up work."""
+        self.recording: Callable[[], FaultInjectingRunRecorder] = lambda: FaultInjectingRunRecorder({})
 
     @property
     def written(self) -> Any:
@@ -91,9 +95,6 @@ class CheckerFunctionCaller(StandaloneUserCode):
         other = CheckerFunctionCaller(function, [SampleCallArguments()])
         other.within = self.within
         return update_wrapper(lambda: other(), function, updated=())
-
-    def label(self, number: int) -> str:
-        return f"call #{number}"
 
     def roots(self) -> list[object]:
         """Returns the framework's objects that hold data of the user's code, so that this data is reset after a simulated

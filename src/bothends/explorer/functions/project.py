@@ -12,6 +12,7 @@ import gc
 import inspect
 import logging
 import os
+import re
 import sqlite3
 import sys
 import threading
@@ -41,7 +42,7 @@ from bothends.explorer.functions.samples import SampleCallArguments
 from bothends.explorer.functions.servers import FakeHttpServers
 from bothends.explorer.functions.sources import UserDatabaseFinder, has_class
 from bothends.explorer.world.outside import shown
-from bothends.explorer.world.recorder import FaultInjectingRunRecorder
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder, users_place
 from bothends.service import Service
 from bothends.stores.guard import Guard
 from bothends.testing.guard import OutsideRefused, SideEffectKind, SourceLocation, is_user_file
@@ -49,6 +50,7 @@ from bothends.testing.patches import replacing
 from bothends.testing.stand_ins import DuplicateCallCountMode
 
 _NAMES_MAX = 10
+_PLACEHOLDER = re.compile(r"%(\(\w+\))?[-#+.\d]*[a-z]")
 _ASKED = ("database_list", "foreign_keys")
 """The pragmas that the check itself reads."""
 _METHODS = {
@@ -79,6 +81,7 @@ class CheckerProjectAdapter:
         self._snapshot: UserDbCloneScript | None = None
         self.moved = caller.moved = self._holders.moved
         caller.unrecorded = self._unrecorded
+        caller.recording = lambda: self.scene.recording
         self._sealed = PriorConnectionBlocker()
         self._imported_by = cache(lambda module: list(_imported_by(module)))
         """Returns the names that a module imports. It is cached, since parsing the modules of a large project takes a
@@ -166,12 +169,15 @@ class CheckerProjectAdapter:
             warnings.showwarning = partial(self._warn, warnings.showwarning)
             yield
 
-    def _log_error(self, msg: object, *_: object, **__: object) -> None:
-        """Replaces ``Logger.error``, and records that the code logged an error, since it may have skipped its work. The
-        arguments are left out, as they may be secret."""
+    def _log_error(self, msg: object, *args: object, **_: object) -> None:
+        """Replaces ``Logger.error``, and records that the code logged an error, since it may have skipped its work. Arguments
+        may be secret, so all but numbers are shown by their class."""
         if self.scene.recording.running:
+            values = (str(arg) if type(arg) in (int, float) else f"‹{type(arg).__name__}›" for arg in args)
+            text = _PLACEHOLDER.sub(lambda _: next(values, "…"), str(msg)) if args else str(msg)
             suffix = f" ({type(error).__name__})" if (error := sys.exception()) else ""
-            self.scene.recording.note("logs", shown("", str(msg)) + suffix)
+            place = "".join(f" at {os.path.basename(line.file)}:{line.line}" for line in users_place(is_user_file)[:1])
+            self.scene.recording.note("logs", shown("", text) + suffix + place)
 
     def _warn(self, show: Callable[..., None], message: object, kind: type[Warning], file: str, line: int, *more: Any) -> None:
         """Replaces ``warnings.showwarning``, and reports a forgotten ``await`` in the user's code. That is skipped after a

@@ -4,9 +4,11 @@ that a request reaches, and interprets the response. ``asgi.py`` has the caller 
 from __future__ import annotations
 
 import gc
+import html
 import inspect
 import io
 import logging
+import re
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -23,10 +25,13 @@ from bothends.explorer.functions.plain_caller import CheckerFunctionCaller, Func
 from bothends.explorer.functions.samples import SampleHttpRequest
 from bothends.explorer.functions.sources import has_class
 from bothends.explorer.loops.code import Rejected, UnreachedCodeReason
+from bothends.explorer.world.outside import shown
 from bothends.explorer.world.workers import defined_at
 from bothends.testing.guard import SourceLocation, is_user_file
 
-_SHOWN_MAX = 200
+_BODY_MAX = 200_000
+_MARKUP = re.compile(r"<(script|style|title|nav)\b.*?(</\1>|\Z)|<[^<>]*>", re.DOTALL | re.IGNORECASE)
+_WORD = re.compile(r"(?<![\w-])[^\W\d]{1,19}(?![\w-])")
 _ANNOUNCERS = ("django.core.signals", "flask.signals")
 """Modules of frameworks that answer an error with status 500, and send it as ``got_request_exception``."""
 _CREDENTIALS = "add a header with credentials to the request, such as Cookie:session=... or Authorization:Bearer ..."
@@ -43,22 +48,41 @@ class CheckedAppHttpResponse:
 
     status: int = 500
     location: str = ""
-    start: bytes = b""
-    """The beginning of the body."""
+    cookies: tuple[int, ...] = ()
+    """The lengths of the cookies that it sets. One of them may carry a message for the next page."""
+    body: bytes = b""
     errors: list[BaseException] = field(default_factory=list)
     """The exceptions that the framework caught while it handled the request."""
+    faults_before: int = 0
+    """How many faults the run had had when the request came."""
 
-    def begin(self, status: int, headers: Iterable[tuple[str, str]]) -> None:
+    def begin(self, status: int, headers: Sequence[tuple[str, str]]) -> None:
         self.status = status
         self.location = next((value for name, value in headers if name.lower() == "location"), "")
+        self.cookies = tuple(len(value) for name, value in headers if name.lower() == "set-cookie")
 
     def add(self, body: bytes) -> None:
-        self.start = (self.start + body[:_SHOWN_MAX])[:_SHOWN_MAX]
+        self.body += body[: _BODY_MAX - len(self.body)]
+
+    @property
+    def text(self) -> str:
+        """The body on one line. Of a page, only the text that a person would read, from its main heading on."""
+        text = self.body.decode(errors="replace")
+        if text.lstrip().startswith("<"):
+            text = html.unescape(_MARKUP.sub(" ", text[max(text.find("<h1"), 0) :]))
+        return " ".join(text.split())
+
+    @property
+    def outline(self) -> tuple[object, ...]:
+        """The parts by which two answers are compared, without ids and tokens."""
+        return self.status, tuple(_WORD.findall(self.location)), self.cookies, tuple(_WORD.findall(self.text))
 
 
 class WebAppCaller(CheckerFunctionCaller):
     """Base class of the callers that send sample requests to a web application. ``code`` is the check's target: ``app`` itself,
     or one of its views."""
+
+    noun = "request"
 
     def __init__(self, code: Any, samples: list[object], app: Any) -> None:
         super().__init__(code, samples, "app" if code is app and not inspect.isfunction(app) else "")
@@ -66,6 +90,8 @@ class WebAppCaller(CheckerFunctionCaller):
         self.reached: dict[Any, None] = {}
         """The views to which the requests have led, if the framework reports that."""
         self._redirect = ""
+        self._usual: dict[int, set[tuple[object, ...]]] = {}
+        """The outlines of each sample request's answers in undisturbed runs."""
         parts = [] if app is django_application else list(parts_of(app).values())
         self.is_django = not parts or any(has_class(part, "django.core.handlers.base", "BaseHandler") for part in parts)
         self._roots = [root for part in parts for root in _roots_in(part)]
@@ -128,14 +154,18 @@ class WebAppCaller(CheckerFunctionCaller):
         return "name a user with --user" if self.is_django else _CREDENTIALS
 
     def headers_of(self, request: SampleHttpRequest) -> dict[str, str]:
-        host = "testserver" if self.is_django else "localhost"
-        return {"host": host, "content-length": str(len(request.body)), **request.headers}
+        """Returns the request's own headers, and those that a browser adds when it submits a form of the same site."""
+        host = request.headers.get("host", "testserver" if self.is_django else "localhost")
+        browser = {"user-agent": "Mozilla/5.0", "referer": f"https://{host}/"}
+        browser |= {} if request.verb == "GET" else {"origin": f"https://{host}"}
+        return {"host": host, "content-length": str(len(request.body)), **browser, **request.headers}
 
     @contextmanager
     def answering(self, request: SampleHttpRequest) -> Iterator[CheckedAppHttpResponse]:
         """Surrounds one request, and yields a response object to fill in. Afterwards it raises the application's error, or
         Rejected, unless the request succeeded."""
-        response = CheckedAppHttpResponse()
+        recording = self.recording()
+        response = CheckedAppHttpResponse(faults_before=len(recording.applied))
 
         def note_error(*_: object, **__: object) -> None:
             response.errors.extend(filter(None, [sys.exception()]))
@@ -151,14 +181,29 @@ class WebAppCaller(CheckerFunctionCaller):
         if response.status >= 500 and response.errors:
             raise response.errors[-1]
         if response.status >= 400:
-            text = response.start.decode(errors="replace").strip()
-            raise Rejected(response.status, "" if text.startswith("<") else text.partition("\n")[0])
+            raise Rejected(response.status, shown("", response.text))
+        if self._shows_error(request, response):
+            recording.note("differs", "the answer differs")
+            raise Rejected(response.status, f"unlike the usual answer: {shown('', response.location or response.text)}")
+        if type(recording.plan) is dict and not recording.plan and not recording.is_moot:
+            self._usual.setdefault(id(request), set()).add(response.outline)
         if self._leads_to_login(request, response):
             raise Rejected(response.status, f"to the login page; {self._login}")
         self._redirect = f", and are redirected to {response.location}" if response.location else ""
 
     def is_success(self, request: SampleHttpRequest, response: CheckedAppHttpResponse) -> bool:
-        return response.status < 400 and not self._leads_to_login(request, response)
+        return (
+            response.status < 400 and not self._leads_to_login(request, response) and not self._shows_error(request, response)
+        )
+
+    def _shows_error(self, request: SampleHttpRequest, response: CheckedAppHttpResponse) -> bool:
+        """Returns whether the request has met an injected error, and its answer differs in a part that all undisturbed answers
+        share. A form view tells of an error in that way, with status 200 or a redirect."""
+        recording = self.recording()
+        if not any(recording.plan[b.number].is_error for b in recording.applied[response.faults_before :]):
+            return False
+        parts = zip(response.outline, *self._usual.get(id(request), ()), strict=True)
+        return any(len(set(usual)) == 1 and part not in usual for part, *usual in parts)
 
     def _leads_to_login(self, request: SampleHttpRequest, response: CheckedAppHttpResponse) -> bool:
         """Returns whether ``response`` redirects to a login page.

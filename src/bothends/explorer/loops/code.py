@@ -12,7 +12,7 @@ from abc import ABC, abstractmethod
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, NoReturn
+from typing import Any, ClassVar, NamedTuple, NoReturn
 
 from bothends.base.events import find_event_type
 from bothends.errors import ConfigError, PayloadConflict, Permanent
@@ -70,6 +70,9 @@ class StandaloneUserCode:
     """User code that no worker runs: the function of ``calls=`` or ``loop=``, with the messages that reach it without an
     outbox. Subclasses call it as a framework does."""
 
+    noun: ClassVar[str] = "message"
+    """What reports call one of ``messages``."""
+
     function: Any
     is_loop: bool = False
     messages: list[object] = field(default_factory=list)
@@ -91,7 +94,7 @@ class StandaloneUserCode:
         return function
 
     def label(self, number: int) -> str:
-        return f"message #{number}"
+        return f"{self.noun} #{number}"
 
     def obstacle(self, *, has_failed: bool) -> UnreachedCodeReason | None:
         """Returns why the messages never reached this code, or None if they did. ``has_failed`` says that an error or a refusal
@@ -207,7 +210,7 @@ class UserConsumerRunner(ABC):
         self._deliveries[name] += 1
         self.scene.clock.forward(DELIVERING_S + (2.0 ** self._deliveries[name] if self._deliveries[name] > 3 else 0.0))
         if self._deliveries[name] > DELIVERIES_MAX:
-            self.give_up(f"{name} was delivered {DELIVERIES_MAX} times, and is still not done")
+            self.give_up(f"{name} was tried {DELIVERIES_MAX} times, and is still not done")
 
     def give_up(self, reason: str) -> NoReturn:
         self._runaway = self._runaway or EndlessRun(reason)

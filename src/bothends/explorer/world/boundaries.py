@@ -34,6 +34,10 @@ class FaultPointKind(enum.Enum):
     """The planned time of a job has come."""
 
 
+ARRIVALS = (FaultPointKind.DELIVER, FaultPointKind.RECEIVE, FaultPointKind.POLL)
+"""The boundaries with which an attempt begins."""
+
+
 class Fault(enum.Enum):
     """A failure that the checker can inject at a boundary of a run."""
 
@@ -65,6 +69,11 @@ class Fault(enum.Enum):
     def is_failure(self) -> bool:
         """Whether this fault makes the action end with an error, without taking effect."""
         return self in (Fault.FAILS, Fault.STATUS_503, Fault.TIMES_OUT)
+
+    @property
+    def is_error(self) -> bool:
+        """Whether this fault makes the action end with an error, whether or not it has taken effect."""
+        return self.is_failure or self in (Fault.HAPPENED, Fault.STATUS_504)
 
     @property
     def is_crash(self) -> bool:

@@ -16,7 +16,7 @@ from itertools import islice
 from types import FrameType
 from typing import Any, NoReturn, TypeVar
 
-from bothends.explorer.world.boundaries import RELAY, Crash, Fault, FaultBoundary, FaultPointKind, Plan
+from bothends.explorer.world.boundaries import ARRIVALS, RELAY, Crash, Fault, FaultBoundary, FaultPointKind, Plan
 from bothends.explorer.world.turns import RacingMessageThread
 from bothends.testing.guard import SourceLocation
 from bothends.testing.stand_ins import RecordedExternalCall
@@ -47,7 +47,7 @@ class RunTimelineEvent:
     process: str
     kind: str
     """``fault``, ``dies``, ``starts``, ``ran``, ``outcome``, ``remembers``, ``forgets``, ``waits``, ``undone``,
-    ``raises``, ``tells``, ``passes``, ``deadlock``, ``shares``, ``retries``, ``logs``."""
+    ``raises``, ``tells``, ``passes``, ``deadlock``, ``shares``, ``retries``, ``logs``, ``differs``."""
     text: str
     consumer: str = ""
     message: str = ""
@@ -137,6 +137,8 @@ class FaultInjectingRunRecorder:
         """Whether the code has waited in vain for a thread that the check has ended."""
         self.accepted: set[str] = set()
         """The calls of a function that have ended without an error or a refusal."""
+        self.new_values: dict[str, set[str]] = {}
+        """After an undisturbed run, the tables that have each value which no table had at the start."""
         self._is_meeting = False
         self._names: dict[tuple[str, str], str] = {}
         self._members: dict[str, tuple[str, ...]] = {}
@@ -234,7 +236,7 @@ class FaultInjectingRunRecorder:
         self.reached_s[number] = self.passed_s()
         if where is not None:
             self.places[number] = (where, *users_place(self._is_users))
-        if self.applied and kind in (FaultPointKind.DELIVER, FaultPointKind.RECEIVE, FaultPointKind.POLL):
+        if self.applied and kind in ARRIVALS:
             self.between_attempts()
         fault = self.plan.get(number)
         if fault is not None:

@@ -1,0 +1,161 @@
+"""Combines the remedies for one function's findings into one recommendation, whose steps fit together.
+
+Remedies that are each right can contradict one another. One transaction around all changes, for example, puts a queued task
+before the commit. So the steps are chosen by what is harmed and by what, and they cover each call that they would displace.
+"""
+
+import enum
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from bothends.explorer.files.changes import FILES
+from bothends.explorer.findings.attempts import commits_in
+from bothends.explorer.findings.causes import FindingCause
+from bothends.explorer.findings.harms import HarmKind, HarmTriggerKind, ObservedHarm
+from bothends.explorer.findings.notes import listed
+from bothends.explorer.findings.remedies import choose_remedy
+from bothends.explorer.findings.reports import Finding
+from bothends.explorer.findings.stories import relative
+from bothends.explorer.findings.traits import RemedySelectionCriteria as Trait
+from bothends.explorer.findings.traits import traits_of_call
+from bothends.explorer.world.boundaries import FaultBoundary
+from bothends.testing.stand_ins import CommitDependentCallKind
+
+_REPEATS = (HarmTriggerKind.REPEAT, HarmTriggerKind.LATE_REPEAT)
+_MORE = (HarmKind.DOUBLED, HarmKind.EXTRA)
+
+
+class _Step(enum.Enum):
+    """A step that several findings may share."""
+
+    TRANSACTION = enum.auto()
+    MARK = enum.auto()
+    MOVE_CALLS = enum.auto()
+
+
+class FunctionRecommender:
+    """Plans the recommendation for a function that is checked as it is. ``calls`` has the steps of each undisturbed call."""
+
+    def __init__(self, calls: Sequence[Sequence[FaultBoundary]], traits: Trait, ignored: Sequence[str]) -> None:
+        steps = [b for call in calls for b in call]
+        self._traits = traits | Trait.OWN | Trait.PLAIN
+        self._is_request = any(b.message.startswith("request") for b in steps)
+        self._commits = max(([b for b, _ in commits_in(call, {}) if b.call is None] for call in calls), key=len)
+        self._calls = len(calls)
+        self._follow_ups = [b for b in steps if b.call is not None and _belongs_after_commit(b) and b.call.name not in ignored]
+
+    def apply_to(self, findings: Sequence[Finding]) -> list[Finding]:
+        """Returns the findings with the recommendation. Each one's remedy becomes the step that does most for it. A finding
+        whose cause is uncertain is returned unchanged."""
+        needs = [list(self._needs_of(finding)) for finding in findings]
+        needs = [[] if FindingCause.OTHER.remedy in steps else steps for steps in needs]
+        wanted = dict.fromkeys(step for steps in needs for step in steps)
+        is_rebuilt = bool({_Step.TRANSACTION, _Step.MARK} & wanted.keys()) or any(
+            f.cause is FindingCause.RACE for f in findings
+        )
+        harms = [harm for finding in findings for harm in finding.observed]
+        calls = self._follow_ups if is_rebuilt or _Step.MOVE_CALLS in wanted else []
+        by_row = [b for b in calls if self._needs_row(b, _Step.MARK in wanted)]
+        if not is_rebuilt and self._is_unavoidable(by_row, harms):
+            by_row, moves = [], [choose_remedy(FindingCause.CALL_WITHOUT_KEY, self._traits | Trait.MAIL, "send_mail")]
+        else:
+            moves = [choose_remedy(FindingCause.HALF_DONE, Trait.HTTP, _named(by_row)) + _then(by_row)] if by_row else []
+        later = [b for b in calls if not self._needs_row(b, _Step.MARK in wanted)]
+        later = [b for b in later if is_rebuilt or by_row or any(_subject(b) in harm.tables for harm in harms)]
+        moves += [choose_remedy(FindingCause.BEFORE_COMMIT, self._traits, _named(later))] if later else []
+        needs_transaction = by_row or (is_rebuilt and len(self._commits) > 1)
+        texts: dict[_Step | str, list[str]] = {
+            _Step.TRANSACTION: [self._transaction()] if needs_transaction else [],
+            _Step.MARK: [self._mark()] if _Step.MARK in wanted else [],
+            **{step: [step] for step in wanted if isinstance(step, str)},
+            _Step.MOVE_CALLS: moves,
+        }
+        plan = tuple(text for step in texts.values() for text in step)
+        return [
+            replace(finding, advice=next(text for step in steps for text in texts[step]), plan=plan) if steps else finding
+            for finding, steps in zip(findings, needs, strict=True)
+        ]
+
+    def _needs_of(self, finding: Finding) -> Iterator[_Step | str]:
+        """Yields the steps that a finding needs, beginning with that for its worst harm. A text is a remedy of its own."""
+        follow_ups = set(map(_subject, self._follow_ups))
+        struck = finding.faults[-1][1] if finding.faults else None
+        is_follow_up_struck = struck is not None and struck.call is not None and _subject(struck) in follow_ups
+        if finding.cause is FindingCause.RACE and finding.where is not None:
+            yield f"{finding.remedy}; the data that is read up to {relative(finding.where)} must be read in that transaction"
+            return
+        if not finding.observed or (finding.cause is FindingCause.SWALLOWED and not is_follow_up_struck):
+            yield finding.remedy + (f"; it comes from {relative(struck.where)}" if struck and struck.where else "")
+            return
+        for harm in finding.observed:
+            is_follow_up = not follow_ups.isdisjoint(harm.tables) and not (FILES in harm.tables and harm.how in _MORE)
+            is_row = not all(table.startswith(("call ", "event ", FILES)) for table in harm.tables)
+            if finding.cause is FindingCause.ACKNOWLEDGED_FIRST and not (self._is_request and is_follow_up):
+                yield finding.remedy
+            elif harm.tables == (FILES,) and harm.how in _MORE:
+                yield choose_remedy(FindingCause.FILE_TWICE, self._traits)
+            elif harm.by in _REPEATS and harm.how is not HarmKind.STUCK and (is_row or is_follow_up):
+                yield finding.remedy if finding.cause is FindingCause.STALE else _Step.MARK
+            elif is_follow_up or (is_follow_up_struck and finding.cause in _OF_A_FOLLOW_UP):
+                yield _Step.MOVE_CALLS
+            elif not is_row or len(self._commits) < 2 or finding.cause not in _OF_SEVERAL_COMMITS:
+                yield finding.remedy
+            if is_row and len(self._commits) > 1 and finding.cause in (*_OF_SEVERAL_COMMITS, FindingCause.FAILS_AGAIN):
+                yield _Step.TRANSACTION
+
+    def _needs_row(self, b: FaultBoundary, has_mark: bool) -> bool:
+        """Returns whether only a row can make a call safe. A retry can repeat an eviction, and also a task, unless a mark stops
+        it early or a client has to send it. A repeated mail does harm, and the row that names a deleted file is gone."""
+        assert b.call is not None
+        if traits_of_call(b.call) is Trait.QUEUE:
+            return self._is_request or has_mark
+        return b.call.role is not CommitDependentCallKind.EVICTION
+
+    def _is_unavoidable(self, calls: Sequence[FaultBoundary], harms: Sequence[ObservedHarm]) -> bool:
+        """Returns whether ``calls`` are mails that are each marked as sent already, so that only a crash can repeat one."""
+        are_mails = {traits_of_call(b.call) for b in calls} == {Trait.MAIL}
+        is_only_doubled = all(harm.how is HarmKind.DOUBLED for harm in harms if "call send_mail" in harm.tables)
+        return are_mails and is_only_doubled and len(self._commits) * self._calls >= len(calls)
+
+    def _transaction(self) -> str:
+        places = listed(relative(b.where) for b in self._commits if b.where is not None)
+        today = f"; today it commits {len(self._commits)} times, at {places}" if len(self._commits) > 1 else ""
+        return choose_remedy(FindingCause.OTHER_TRANSACTION, self._traits) + today
+
+    def _mark(self) -> str:
+        source = ", such as a hidden form field or an Idempotency-Key header" if self._is_request else ""
+        return (
+            f"{choose_remedy(FindingCause.NO_MARK, self._traits)}. The id must be the same in a repeat{source}. If a repeat is "
+            f"meant to take effect again, change nothing yet, and check with --repeat-is-new"
+        )
+
+
+_OF_A_FOLLOW_UP = (FindingCause.SWALLOWED, FindingCause.TIMEOUT_AS_FAILURE, FindingCause.BEFORE_COMMIT)
+"""Causes that come from the struck call, whatever they harm."""
+_OF_SEVERAL_COMMITS = (
+    FindingCause.OTHER_TRANSACTION,
+    FindingCause.MARKED_EARLY,
+    FindingCause.HALF_DONE,
+    FindingCause.NO_MARK,
+    FindingCause.TASK_LOST,
+    FindingCause.CALL_WITHOUT_KEY,
+)
+"""Causes whose harm to rows, after a crash or an error, is cured by one transaction."""
+
+
+def _belongs_after_commit(b: FaultBoundary) -> bool:
+    return b.call is not None and (b.call.role is not None or traits_of_call(b.call) in (Trait.MAIL, Trait.QUEUE))
+
+
+def _subject(b: FaultBoundary) -> str:
+    assert b.call is not None
+    return FILES if b.call.name == "file.delete" else f"call {b.call.name}"
+
+
+def _named(calls: Sequence[FaultBoundary]) -> str:
+    return listed(f"{b.call.name}{f' ({relative(b.where)})' if b.where else ''}" for b in calls if b.call is not None)
+
+
+def _then(calls: Sequence[FaultBoundary]) -> str:
+    has_mail = any(traits_of_call(b.call) is Trait.MAIL for b in calls)
+    return ". Give each recipient a row: then a bad address holds up no other, and a crash repeats one mail at most" * has_mail
