@@ -1,0 +1,83 @@
+"""Each function gets one recommendation. Code that follows it has no finding."""
+
+from bothends.explorer import Finding, Report
+from bothends.explorer.findings.causes import FindingCause
+from tests.explorer.programs import causes_of, endings
+
+HEAD = """
+import os, smtplib
+def mail(to):
+    with smtplib.SMTP("mail.test") as server:
+        server.sendmail("shop@shop.test", [to], "Subject: news")
+"""
+TABLES = "create table pending (argument)"
+MARKS_FIRST = """
+def f():
+    if sql("insert or ignore into unsent values (1) returning id"):
+        for to in ("anna@shop.test", "bob@shop.test"):
+            try:
+                mail(to)
+            except OSError:
+                pass
+"""
+DELETES_LAST = """
+def f():
+    for (id,) in sql("delete from orders where id = 7 returning id"):
+        os.remove(f"invoice-{id}")
+"""
+WITH_ROWS = """
+def f():
+    with transaction() as db:
+        if db.execute("{claim} returning id").fetchall():
+            db.executemany("insert into pending values (?)", {rows})
+def send():
+    for (argument,) in sql("select * from pending"):
+        {call}(argument)
+        sql("delete from pending where argument = ?", argument)
+"""
+
+
+def check(folder, code, *arguments):
+    return causes_of(folder, HEAD + code, *arguments, tables="" if arguments else TABLES)
+
+
+def test_mails_to_several_recipients_get_a_row_each(lite):
+    assert len(check(lite, MARKS_FIRST)) > 1
+    [recommendation] = lite.report["recommendations"]
+    assert recommendation["findings"] == list(range(1, len(lite.report["findings"]) + 1))
+    transaction, rows = recommendation["steps"]
+    assert ("one transaction" in transaction, "Give each recipient a row" in rows) == (True, True)
+    assert {finding["remedy"] for finding in lite.report["findings"]} == {rows}
+    addresses = [("anna@shop.test",), ("bob@shop.test",)]
+    fixed = WITH_ROWS.format(claim="insert or ignore into unsent values (1)", rows=addresses, call="mail")
+    assert check(lite, fixed, "--then=app:send") == []
+
+
+def test_a_file_is_never_to_be_deleted_before_the_commit(lite):
+    lite.write("invoice-7", "7")
+    assert len(check(lite, DELETES_LAST)) == 1
+    assert endings(lite) == ["the file invoice-7 was not deleted"]
+    assert lite.report["recommendations"][0]["steps"][-1].startswith("in place of file.delete (app.py:25), write a row")
+    fixed = WITH_ROWS.format(claim="delete from orders where id = 7", rows=[("invoice-7",)], call="os.remove")
+    assert check(lite, fixed, "--then=app:send") == []
+
+
+def test_one_transaction_also_moves_the_task_that_it_would_put_before_the_commit(lite):
+    code = """
+def f():
+    if sql("insert or ignore into unsent values (1) returning id"):
+        sql("update stock set units = units - 1")
+    outside.delay(7, "7")
+"""
+    assert check(lite, code) == ["other_transaction"]
+    transaction, task = lite.report["recommendations"][0]["steps"]
+    assert "today it commits 2 times" in transaction
+    assert task.startswith("call outside.delay (app.py:26) after the commit, also where a retry")
+
+
+def test_a_cause_that_is_uncertain_gets_no_recommendation():
+    causes = (FindingCause.OTHER, FindingCause.RACE, FindingCause.ORDER)
+    report = Report("case", 1, 1, 1, tuple(Finding(cause, "shop", (), None, (), ()) for cause in causes), 1, 0, True)
+    assert report.recommendations == (("shop", (2,), (FindingCause.RACE.remedy,)),)
+    assert "no recommendation for finding 1: the cause is uncertain" in str(report)
+    assert "no recommendation for finding 3: apply the one above first" in str(report)
