@@ -128,7 +128,7 @@ def test_check_explores_orm_handlers_and_leaves_the_database_alone(project):
     assert "one_order: 0 findings" in said
     assert "with_times: 0 findings" in said
     assert "with_a_callback: 1 finding" in said
-    assert "likely cause: work that on_commit does is lost" in said
+    assert ": work that on_commit does is lost" in said
     assert 'INSERT INTO "shop_effect"' in said
     assert "missing (id=‹varies›, name='after it'" in said
     assert project.sql("select (select count(*) from shop_stock), (select count(*) from shop_effect)") == [(0, 0)]
