@@ -13,7 +13,6 @@ from functools import partial
 from itertools import count
 from typing import Any, Protocol
 
-from bothends.errors import ConfigError
 from bothends.explorer.databases import ScratchDatabase
 from bothends.explorer.databases.connections import DbSimulationStateProtocol
 from bothends.explorer.databases.redrive import redrive_dead
@@ -361,9 +360,8 @@ class SimulatedRun:
         self._lives += 1
         simulation = self._simulation
         resources = {service.name: self._enter(service) for service in simulation.services}
-        intakes: list[SimulatedConsumer] = self._intakes
         for consumer in self._consumers:
-            intakes.append(
+            self._intakes.append(
                 SimulatedConsumer(
                     consumer,
                     self._database.store_of(consumer.service),
@@ -378,8 +376,6 @@ class SimulatedRun:
                     changed=simulation.memory.changed if simulation.detailed else lambda: (),
                 )
             )
-        if len(intakes) != len(self._consumers):
-            raise ConfigError("the worker did not start all of its consumers")
 
     def _enter(self, service: Service) -> Any:
         if service.lifespan is None:

@@ -40,7 +40,6 @@ class ScratchDatabase(Protocol):
     def keep(self) -> Any:
         """Saves the database's content, and returns a handle for ``restore``. Returns None if the database can keep only one
         copy, the start state, and already has it."""
-        ...
 
     def restore(self, copy: Any, *, noise: bool = False, afresh: bool = False) -> bool:
         """Resets the database to a ``copy`` that ``keep`` returned. No other connection may be open.
@@ -49,7 +48,6 @@ class ScratchDatabase(Protocol):
         traces of earlier runs, such as the physical positions of rows. Returns False if this copy can no longer be restored;
         only the first copy is then still usable.
         """
-        ...
 
     @contextmanager
     def session(self) -> Iterator[Any]:
@@ -57,11 +55,9 @@ class ScratchDatabase(Protocol):
 
         It is a SQLAlchemy session if a service has a factory, else the driver's connection.
         """
-        ...
 
     def publish(self, session: Any, services: Sequence[Service], events: Sequence[object]) -> None:
         """Adds events to outboxes, in the transaction of ``session``."""
-        ...
 
     def ask(self, steps: Steps[T]) -> T: ...
 
@@ -69,21 +65,17 @@ class ScratchDatabase(Protocol):
 
     def due(self, store: Store) -> int:
         """Returns how many events in the store's outbox the relay could publish now."""
-        ...
 
     def next_delayed_s(self, store: Store) -> float | None:
         """Returns the seconds until the next delayed event may be published, or None if there is none."""
-        ...
 
     def topics(self, store: Store) -> list[str]: ...
 
     def end(self, process: str, run_async: Callable[[Coroutine[Any, Any, Any]], Any], *, died: bool) -> None:
         """Closes the connections of a simulated process, so that the database rolls back their transactions."""
-        ...
 
     def drop_users(self) -> None:
         """Ends the connections that the user's own code has opened, as the death of their process would."""
-        ...
 
     def saved_state(
         self,

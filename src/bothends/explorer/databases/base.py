@@ -28,13 +28,9 @@ T = TypeVar("T")
 class BaseScratchDatabase:
     """Base class of scratch databases. It runs the checker's own queries on a connection into which no fault is injected."""
 
-    _anchor: Connection
+    anchor: Connection
     given_types: Sequence[str] = ()
     """The types of the events that the case has returned."""
-
-    @property
-    def anchor(self) -> Connection:
-        return self._anchor
 
     def publish(self, session: Any, services: Sequence[Service], events: Sequence[object]) -> None:
         """Adds each event to the outbox of the given service, or else of the service that publishes its type.
@@ -52,16 +48,16 @@ class BaseScratchDatabase:
             self.given_types = [*self.given_types, describe(type(event)).type]
 
     def ask(self, steps: Steps[T]) -> T:
-        return run(steps, self._anchor)
+        return run(steps, self.anchor)
 
     def ask_in_transaction(self, steps: Steps[T]) -> T:
-        self._anchor.begin()
+        self.anchor.begin()
         try:
-            answer = run(steps, self._anchor)
-            self._anchor.commit()
+            answer = run(steps, self.anchor)
+            self.anchor.commit()
             return answer
         finally:
-            self._anchor.rollback()
+            self.anchor.rollback()
 
     def _add_messages_and_calls(
         self,

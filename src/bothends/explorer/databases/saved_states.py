@@ -216,9 +216,7 @@ def masks_of(
     varying: set[tuple[str, int]] = set()
     for name in first.rows.keys() & second.rows.keys():
         for column in range(len(first.columns[name])):
-            a = _values(first, name, column)
-            b = _values(second, name, column)
-            if a != b and (name, column) not in given_out:
+            if _values(first, name, column) != _values(second, name, column) and (name, column) not in given_out:
                 varying.add((name, column))
     known = {}
     for place, target in first.refers.items():
@@ -511,10 +509,8 @@ def json_in(text: str) -> object:
 
 def _length(text: str) -> int | None:
     """Counts the items of all lists in a JSON value."""
-    return None if (value := json_in(text)) is None else _count(value)
-
-
-def _count(value: object) -> int:
+    if (value := json_in(text)) is None:
+        return None
     count = 0
     waiting = [value]
     while waiting:

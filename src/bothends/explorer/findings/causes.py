@@ -276,16 +276,12 @@ class FailedRunEvidence:
     @property
     def repeated(self) -> list[tuple[str, str]]:
         """Returns each (consumer, message) that took effect more often than in the undisturbed run."""
-        before = processed(self.undisturbed)
-        after = processed(self.ending)
-        return [pair for pair, count in after.items() if count > before.get(pair, 0)]
+        return list(processed(self.ending) - processed(self.undisturbed))
 
     @property
     def lacking(self) -> list[tuple[str, str]]:
         """Returns each (consumer, message) that took effect less often than in the undisturbed run."""
-        before = processed(self.undisturbed)
-        after = processed(self.ending)
-        return [pair for pair, count in before.items() if count > after.get(pair, 0)]
+        return list(processed(self.undisturbed) - processed(self.ending))
 
     @property
     def attempts(self) -> RecordedStepsPerAttempt | None:

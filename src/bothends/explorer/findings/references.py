@@ -8,7 +8,7 @@ compared with an undisturbed one in the same order. Whether that order itself is
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable, Mapping, Sequence, Set
+from collections.abc import Callable, Sequence, Set
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -237,7 +237,7 @@ def _surplus_only(differences: Sequence[TableDifference]) -> list[TableDifferenc
     return [d for d in differences if d.surplus and not d.missing and d.table not in (DEAD, WAITING)]
 
 
-def processed(ending: SimulatedRunResult) -> Mapping[tuple[str, str], int]:
+def processed(ending: SimulatedRunResult) -> Counter[tuple[str, str]]:
     """Counts how often each (consumer, message) took effect, which is the number of committed handler runs."""
     recording = ending.recording
     counts: Counter[tuple[str, str]] = Counter()

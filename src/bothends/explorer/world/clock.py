@@ -109,34 +109,30 @@ class SimulatedClock:
 
     def __init__(self, start_s: float = EPOCH_S) -> None:
         self._start_s = start_s
-        self._passed_s = 0.0
+        self.passed_s = 0.0
         self._reading_s = _READING_S
         self.plain = sqlite3.Connection(":memory:", check_same_thread=False)
         """A connection with SQLite's original functions."""
         weakref.finalize(self, self.plain.close)
 
     def now_s(self) -> float:
-        self._passed_s += self._reading_s
-        return self._start_s + self._passed_s
+        self.passed_s += self._reading_s
+        return self._start_s + self.passed_s
 
     def peek_s(self) -> float:
         """Returns the time without moving the clock."""
-        return self._start_s + self._passed_s
+        return self._start_s + self.passed_s
 
     def now(self) -> str:
         """Returns the time as RFC 3339 text."""
         return datetime.fromtimestamp(self.now_s(), UTC).isoformat(timespec="milliseconds")
 
     def monotonic_s(self) -> float:
-        self._passed_s += self._reading_s
-        return _BOOT_S + self._passed_s
+        self.passed_s += self._reading_s
+        return _BOOT_S + self.passed_s
 
     def forward(self, seconds: float) -> None:
-        self._passed_s += max(0.0, seconds)
-
-    @property
-    def passed_s(self) -> float:
-        return self._passed_s
+        self.passed_s += max(0.0, seconds)
 
     def days(self) -> tuple[date, date]:
         """Returns the simulated date on which the run began, and the current one."""
@@ -145,7 +141,7 @@ class SimulatedClock:
     def restart(self, start_s: float, passed_s: float = 0.0, *, is_noise: bool = False) -> None:
         self._reading_s = _OTHER_READING_S if is_noise else _READING_S
         self._start_s = start_s
-        self._passed_s = passed_s
+        self.passed_s = passed_s
 
 
 @contextmanager
@@ -344,11 +340,7 @@ def install_sqlite_clock(driver: sqlite3.Connection, clock: SimulatedClock) -> N
 
 def _time_function(plain: sqlite3.Connection, name: str, clock: SimulatedClock) -> Callable[..., Any]:
     place = 1 if name == "strftime" else 0
-
-    def ask(*values: Any) -> Any:
-        return _ask(plain, name, _without_now(values, place, clock))
-
-    return ask
+    return lambda *values: _ask(plain, name, _without_now(values, place, clock))
 
 
 def _time_keyword(format: str, clock: SimulatedClock) -> Callable[[], str]:

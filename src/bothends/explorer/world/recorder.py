@@ -185,8 +185,6 @@ class FaultInjectingRunRecorder:
         """Records an action, and performs it by calling ``do()``, with the fault that the plan has for it. ``fail()`` returns
         the error for a fault that makes the action fail."""
         fault = self.arrive(kind, text, users=users, durable=durable)
-        if fault is None:
-            return do()
         if fault is Fault.FAILS:
             raise fail()
         result = do()
@@ -307,7 +305,6 @@ class FaultInjectingRunRecorder:
         )
 
     def noted(self, kind: str) -> list[RunTimelineEvent]:
-        """Returns the occurrences of one kind, in their order."""
         return [occurrence for occurrence in self.occurrences if occurrence.kind == kind]
 
     def note_error(self, error: BaseException) -> None:

@@ -228,10 +228,9 @@ class SimulatedConsumer:
     def ask(self, steps: Steps[T]) -> T:
         """Runs the worker's maintenance statements, ``steps``, on a connection of their own. It connects again if that
         connection was lost."""
-        pending: Any = steps
         if self._maintenance is None or not self._maintenance.usable():
             self._maintenance = self.store.connect(name=f"bothends {self.consumer.name} maintenance")
-        return run(pending, self._maintenance)  # type: ignore[no-any-return]
+        return run(steps, self._maintenance)
 
     # Delivering
 
@@ -322,12 +321,10 @@ class SimulatedConsumer:
     def _next(self) -> Record | None:
         """Takes the first record whose key is not held back. Records of held-back keys before it are held back too."""
         for record in list(self.waiting):
-            if (record.origin.topic, record.key) in self.held and record.key is not None:
-                self.waiting.remove(record)
-                self.late.append(record)
-            else:
-                self.waiting.remove(record)
+            self.waiting.remove(record)
+            if record.key is None or (record.origin.topic, record.key) not in self.held:
                 return record
+            self.late.append(record)
         return None
 
     def _settle_all(self, deliveries: Sequence[tuple[Delivery, str]]) -> None:
@@ -340,12 +337,11 @@ class SimulatedConsumer:
 
     def _settle(self, delivery: Delivery, label: str) -> bool:
         """Acknowledges a message, unless the plan has a fault here. Returns False if the broker will deliver it again."""
-        origin = delivery.record.origin
         fault = self._recording.arrive(FaultPointKind.ACK, label, durable=True)
         if fault is Fault.LOST_ACK:
             self._again_from(delivery.record)
             return False
-        self._subscription.ack([origin])
+        self._subscription.ack([delivery.record.origin])
         self._clock.forward(ACKNOWLEDGING_S)
         self._subscription.poll(0, 0.0)  # stores the position
         if fault is Fault.CRASH_AFTER:

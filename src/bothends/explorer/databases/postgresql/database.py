@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from functools import cached_property
 from itertools import groupby
 from operator import itemgetter
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import psycopg
 
@@ -38,8 +38,6 @@ from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, SqlResult, Steps
 from bothends.testing.clock import table
 from bothends.testing.stand_ins import RecordedExternalCall
-
-T = TypeVar("T")
 
 LEASE_S = 600.0
 """Lease in seconds. The server ends a transaction that is idle for that long in real time, so it must outlast a debugger."""
@@ -83,7 +81,6 @@ class PgScratchDatabase(BaseScratchDatabase):
         self.stores: Sequence[Store] = [cast(Store, store) for store in self._explored.values()]
         self._copies = 0
         self._by_rows = True
-        self._anchor: Connection
         self._driver: psycopg.Connection[Any] | None = None
         """The connection behind the sessions that cases and invariants get."""
         self._engine: Any = None
@@ -104,14 +101,14 @@ class PgScratchDatabase(BaseScratchDatabase):
 
     def _set_up(self) -> None:
         self.ask(_each(server_clock.SETUP))
-        self._seam.anchor = self._anchor.driver
+        self._seam.anchor = self.anchor.driver
         for store in self._raw.values():
-            apply(store, connection=self._anchor)
+            apply(store, connection=self.anchor)
         self._ours = self.ask(names_of_tables())
 
     def _connect(self) -> None:
-        self._anchor = next(iter(self._raw.values())).connect(name="bothends explorer")
-        self._seam.adopt(self._anchor.driver)
+        self.anchor = next(iter(self._raw.values())).connect(name="bothends explorer")
+        self._seam.adopt(self.anchor.driver)
         self.ask(_each("set lock_timeout = '30s'"))  # autovacuum, for instance, may lock a table that is emptied
 
     def _disconnect(self) -> None:
@@ -121,8 +118,8 @@ class PgScratchDatabase(BaseScratchDatabase):
                 store.end(process, died=False)
         self._seam.close()
         self._seam.anchor = None
-        if hasattr(self, "_anchor"):
-            self._anchor.close()
+        if hasattr(self, "anchor"):
+            self.anchor.close()
 
     # Copies
 
@@ -144,7 +141,7 @@ class PgScratchDatabase(BaseScratchDatabase):
         self._disconnect()
         do()
         self._connect()
-        self._seam.anchor = self._anchor.driver
+        self._seam.anchor = self.anchor.driver
 
     def restore(self, copy: int, *, noise: bool = False, afresh: bool = False) -> bool:
         self.drop_users()
@@ -383,9 +380,6 @@ class FaultyPgStore:
         self._inner = inner
         self._scene = scene
         self._seam = seam
-        self.url = inner.url
-        self.schema = inner.schema
-        self.dialect = inner.dialect
         self._open: list[tuple[str, _PsycopgFaultMixin]] = []
 
     def __getattr__(self, group: str) -> Any:

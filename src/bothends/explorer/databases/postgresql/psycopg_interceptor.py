@@ -12,7 +12,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable, Generator, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import Any
 
 import psycopg
@@ -319,7 +319,7 @@ class PsycopgInterceptor:
         """Watches psycopg until the end of the block, and refuses other drivers. Raises ConfigError for a version of
         psycopg that cannot be watched."""
         _refuse_unknown()
-        with replacing() as put:
+        with replacing() as put, ExitStack() as stack:
             replace_connect({psycopg.Connection: self._connecting, psycopg.AsyncConnection: self._connecting_async}, put)
             put(*_COMMANDS, _commands(self, BaseConnection._exec_command))
             put(SqlPipelineSender, "replaces_cursor", lambda *_: False)  # only a cursor's statements get the explorer's clock
@@ -330,17 +330,13 @@ class PsycopgInterceptor:
             for module, name in (("asyncpg.connect_utils", "_connect"), ("psycopg2", "_connect")):
                 if module in sys.modules:
                     put(sys.modules[module], name, self._refusing(module.partition(".")[0]))
-            watching = "sqlalchemy" in sys.modules
-            try:
-                if watching:
-                    from sqlalchemy import event
-                    from sqlalchemy.pool import Pool
+            if "sqlalchemy" in sys.modules:
+                from sqlalchemy import event
+                from sqlalchemy.pool import Pool
 
-                    event.listen(Pool, "connect", self._on_pool)
-                yield
-            finally:
-                if watching:
-                    event.remove(Pool, "connect", self._on_pool)
+                event.listen(Pool, "connect", self._on_pool)
+                stack.callback(event.remove, Pool, "connect", self._on_pool)
+            yield
 
     def _refusing(self, module: str) -> Callable[..., Any]:
         def connect(*_: Any, **__: Any) -> Any:

@@ -12,7 +12,7 @@ import weakref
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from bothends.errors import ConfigError
 from bothends.explorer.databases.base import BaseScratchDatabase
@@ -34,8 +34,6 @@ from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, Steps
 from bothends.testing.stand_ins import RecordedExternalCall
 
-T = TypeVar("T")
-
 LEASE_S = 4.0
 TOPICS_MAX = 1_000
 
@@ -54,14 +52,14 @@ class SqliteScratchDatabase(BaseScratchDatabase):
         self._engine: Any = None
         self._users: weakref.WeakSet[Any] = weakref.WeakSet()
         self._copies: list[sqlite3.Connection] = []
-        self._anchor: Connection = self._store.connect(name="bothends-explorer")
-        self._driver: sqlite3.Connection = self._anchor.driver
+        self.anchor: Connection = self._store.connect(name="bothends-explorer")
+        self._driver: sqlite3.Connection = self.anchor.driver
         with contextlib.closing(sqlite3.Connection(":memory:")) as empty:
             empty.backup(self._driver)
         self._driver.execute("pragma synchronous = off")
         self._driver.execute("pragma read_uncommitted = true")
         install_sqlite_clock(self._driver, scene.clock)
-        apply(self._store, connection=self._anchor)
+        apply(self._store, connection=self.anchor)
 
     @contextmanager
     def opened(self) -> Iterator[SqliteScratchDatabase]:
@@ -80,7 +78,7 @@ class SqliteScratchDatabase(BaseScratchDatabase):
     def _close(self) -> None:
         if self._engine is not None:
             self._engine.dispose()
-        self._anchor.close()
+        self.anchor.close()
         for copy in self._copies:
             copy.close()
 

@@ -220,8 +220,6 @@ def recording_sqlite_class(base: Any) -> type[Any]:
 
 
 class _SqliteFaultMixin(BaseFaultyConnection):
-    driver: Any
-
     def lost(self) -> Exception:
         return broken_sqlite(lost=True)
 
@@ -278,9 +276,6 @@ class FaultySqliteStore:
     def __init__(self, inner: Store, scene: DbSimulationStateProtocol) -> None:
         self._inner = inner
         self._scene = scene
-        self.url = inner.url
-        self.schema = inner.schema
-        self.dialect = inner.dialect
         self._open: list[tuple[str, FaultySqliteConnection | FaultyAiosqliteConnection]] = []
 
     def end(self, process: str, run_async: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
