@@ -1,5 +1,11 @@
 """What an application does when it starts does not stop the check."""
 
+from importlib.util import module_from_spec, spec_from_file_location
+from unittest import mock
+
+from bothends.explorer import explore, recorded
+from bothends.explorer.world.memory import UserGlobalsSnapshot
+
 APP = """
     import sqlite3
     import subprocess
@@ -42,3 +48,20 @@ def test_an_engine_that_is_made_at_the_start_takes_all_its_options(lite):
     engine = "import sqlalchemy; assert sqlalchemy.create_engine('sqlite://', echo=False, hide_parameters=True).hide_parameters"
     lite.write("main.py", APP, {"migrate()\n": f"{engine}\n"})
     assert lite.check("main:app", "--call", "POST /clear") == [], lite.report
+
+
+def test_a_file_that_each_start_executes_again_costs_one_pass_over_the_memory(tmp_path):
+    (tmp_path / "revision.py").write_text("head = 7")
+    notify = recorded(lambda idempotency_key: None, name="notify")
+
+    def start():  # as Alembic loads a migration
+        spec = spec_from_file_location("revision", tmp_path / "revision.py")
+        spec.loader.exec_module(module_from_spec(spec))
+        notify(idempotency_key="started")
+
+    with mock.patch.object(
+        UserGlobalsSnapshot, "importing", autospec=True, side_effect=UserGlobalsSnapshot.importing
+    ) as passes:
+        report = explore(start)
+    assert report.ok, str(report)
+    assert report.runs > 10 > passes.call_count

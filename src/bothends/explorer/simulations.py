@@ -7,10 +7,11 @@ import gc
 import importlib.util
 import inspect
 import random
+import sys
 import uuid
 import warnings
 from collections.abc import Callable, Coroutine, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from importlib.machinery import SourceFileLoader
 from os.path import dirname
@@ -196,11 +197,17 @@ class CheckerSimulation:
         """Patches imports within the block, so that user modules which are first imported during a run are recorded and reset
         too."""
         original = SourceFileLoader.exec_module
+        executed: set[tuple[str, str]] = set()
 
         def exec_module(loader: SourceFileLoader, module: ModuleType) -> None:
             if not is_user_file(loader.path):
                 return original(loader, module)
-            with self.memory.importing(), self.files.importing():
+            # A file that is executed again outside ``sys.modules``, as Alembic does with each migration, repeats its changes
+            # in each process. They need not outlast a crash, and finding them takes two passes over all recorded memory.
+            key = module.__name__, loader.path
+            is_repeated = key in executed and sys.modules.get(module.__name__) is not module
+            executed.add(key)
+            with nullcontext() if is_repeated else self.memory.importing(), self.files.importing():
                 original(loader, module)
             if self.project is not None or dirname(loader.path) in map(dirname, self._files):
                 self._files |= {loader.path}
@@ -290,10 +297,10 @@ class CheckerSimulation:
         self.files.stop()
         self.littered |= dict.fromkeys(changes.littered())
         saved_state = run.saved_state()
-        recording.new_values = {} if plan else saved_state.values_added_to(self.start)
         changes.save(saved_state)
         saved_state.days = self.clock.days()
         self.ignored.update(filter(saved_state.leave_out, self.ignore))
+        recording.new_values = {} if plan else saved_state.values_added_to(self.start)
         return SimulatedRunResult(recording, saved_state, violation, runaway)
 
     def _note_published(self, run: SimulatedRun) -> None:

@@ -154,6 +154,8 @@ def not_tried(
         yield f"handlers that got no message ({listed(handlers)})"
     if jobs := [consumer.name for consumer, _ in idle if consumer.schedule is not None]:
         yield f"jobs that the case does not return ({listed(jobs)})"
+    if simulation.then is not None:
+        yield "faults within the function of --then, where a crash may repeat a call"
     if simulation.jobs:
         yield "a job at the same time as a handler"
     if user_code is not None and user_code.is_loop:

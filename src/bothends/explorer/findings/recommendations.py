@@ -22,6 +22,14 @@ from bothends.explorer.world.boundaries import FaultBoundary
 from bothends.testing.stand_ins import CommitDependentCallKind
 
 _REPEATS = (HarmTriggerKind.REPEAT, HarmTriggerKind.LATE_REPEAT)
+_ID_OF_A_REQUEST = (
+    "Make the id a hash of the user, the request's content and a random token in a hidden form field or an Idempotency-Key "
+    "header, so that other content never counts as a repeat. Add the token to --call, and answer a repeat as a success"
+)
+_ROW_FOR_EACH = (
+    ". Give each recipient a row: then a bad address holds up no other, and a crash repeats one mail at most. Keep the To "
+    "header as it is"
+)
 _MORE = (HarmKind.DOUBLED, HarmKind.EXTRA)
 
 
@@ -59,7 +67,8 @@ class FunctionRecommender:
         if not is_rebuilt and self._is_unavoidable(by_row, harms):
             by_row, moves = [], [choose_remedy(FindingCause.CALL_WITHOUT_KEY, self._traits | Trait.MAIL, "send_mail")]
         else:
-            moves = [choose_remedy(FindingCause.HALF_DONE, Trait.HTTP, _named(by_row)) + _then(by_row)] if by_row else []
+            for_mails = _ROW_FOR_EACH if any(traits_of_call(b.call) is Trait.MAIL for b in by_row) else ""
+            moves = [choose_remedy(FindingCause.HALF_DONE, Trait.HTTP, _named(by_row)) + for_mails] if by_row else []
         later = [b for b in calls if not self._needs_row(b, _Step.MARK in wanted)]
         later = [b for b in later if is_rebuilt or by_row or any(_subject(b) in harm.tables for harm in harms)]
         moves += [choose_remedy(FindingCause.BEFORE_COMMIT, self._traits, _named(later))] if later else []
@@ -123,10 +132,10 @@ class FunctionRecommender:
         return choose_remedy(FindingCause.OTHER_TRANSACTION, self._traits) + today
 
     def _mark(self) -> str:
-        source = ", such as a hidden form field or an Idempotency-Key header" if self._is_request else ""
+        source = _ID_OF_A_REQUEST if self._is_request else "Make the id of the arguments, so that only a repeat has the same"
         return (
-            f"{choose_remedy(FindingCause.NO_MARK, self._traits)}. The id must be the same in a repeat{source}. If a repeat is "
-            f"meant to take effect again, change nothing yet, and check with --repeat-is-new"
+            f"{choose_remedy(FindingCause.NO_MARK, self._traits)}. {source}. If a repeat is meant to take effect again, change "
+            f"nothing yet, and check with --repeat-is-new"
         )
 
 
@@ -154,8 +163,3 @@ def _subject(b: FaultBoundary) -> str:
 
 def _named(calls: Sequence[FaultBoundary]) -> str:
     return listed(f"{b.call.name}{f' ({relative(b.where)})' if b.where else ''}" for b in calls if b.call is not None)
-
-
-def _then(calls: Sequence[FaultBoundary]) -> str:
-    has_mail = any(traits_of_call(b.call) is Trait.MAIL for b in calls)
-    return ". Give each recipient a row: then a bad address holds up no other, and a crash repeats one mail at most" * has_mail

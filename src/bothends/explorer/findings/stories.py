@@ -133,6 +133,7 @@ def _weigh(story: Sequence[FindingStoryLine], harmed: Set[str]) -> list[int]:
     count, since the code's decisions rest on that read."""
     weights = [0] * len(story)
     attempts: Counter[str] = Counter()
+    writing: set[tuple[str, int]] = set()
     told: Counter[tuple[str, str]] = Counter()
     chosen: dict[tuple[object, ...], tuple[int, int]] = {}
     for n, line in enumerate(story):
@@ -148,7 +149,9 @@ def _weigh(story: Sequence[FindingStoryLine], harmed: Set[str]) -> list[int]:
             subjects = subjects_of([step])
             if is_effect(step) or step.call is not None:
                 chosen.setdefault((attempt, subjects), (n, 4 if subjects & harmed else 2))
-            else:
+                chosen.pop((attempt, "read", frozenset()), None)
+                writing.add(attempt)
+            elif subjects & harmed or attempt not in writing:  # an unrelated read may explain an early return
                 chosen[attempt, "read", subjects & harmed] = n, 3 if subjects & harmed else 1
         else:
             chosen[attempt, line.text] = n, 2 if step.users or step.kind is FaultPointKind.COMMIT else 1

@@ -82,6 +82,7 @@ class CheckerProjectAdapter:
         self.moved = caller.moved = self._holders.moved
         caller.unrecorded = self._unrecorded
         caller.recording = lambda: self.scene.recording
+        self._warned: set[tuple[str, int]] = set()
         self._sealed = PriorConnectionBlocker()
         self._imported_by = cache(lambda module: list(_imported_by(module)))
         """Returns the names that a module imports. It is cached, since parsing the modules of a large project takes a
@@ -184,7 +185,9 @@ class CheckerProjectAdapter:
         fault, when coroutines are dropped for good reasons."""
         recording = self.scene.recording
         if "was never awaited" not in str(message):
-            show(message, kind, file, line, *more)
+            if (file, line) not in self._warned:  # each run would repeat it
+                self._warned.add((file, line))
+                show(message, kind, file, line, *more)
         elif recording.running and not (recording.plan or recording.is_moot) and is_user_file(file):
             where = SourceLocation(file, line, self._caller.name)
             self.scene.guard.note(SideEffectKind.LEFT, str(message), "put `await` before it", where)
