@@ -129,6 +129,7 @@ class FindingCandidate:
             tuple(lines),
             self.runs,
             remedy_for(self.cause, evidence.consumer, own, evidence.consumers, traits, first_differing_call(evidence)),
+            harmed=evidence.subjects,
         )
 
     def _line_to_change(

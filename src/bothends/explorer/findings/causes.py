@@ -105,7 +105,7 @@ class FindingCause(enum.Enum):
     )
     FILE_TWICE = (
         "a file is appended to again, or saved under a second name, in a retry",
-        "write the whole file, under a name that is the same in every attempt",
+        "write the whole file, and put an id into its path that a retry shares and that no other file has",
     )
     CALL_LOST = (
         "an outside call is not made although the work counts as done",
@@ -124,7 +124,7 @@ class FindingCause(enum.Enum):
         "keep the inbox (inbox=True), which remembers it in the handler's transaction",
     )
     OTHER_TRANSACTION = (
-        "a mark or an effect is committed in a transaction of its own, apart from the rest",
+        "the changes are committed in several transactions, so a fault between them leaves a part",
         "write everything on `ctx.connection`, and leave the commit to the worker",
     )
     NO_MARK = (

@@ -10,6 +10,7 @@ from bothends.explorer.findings.reports import (
     advice_of,
     baseline_lines,
     guard_line,
+    harms_to_show,
     reference_of,
     story_to_show,
     summary,
@@ -63,7 +64,7 @@ def _page(name: str, reports: Sequence[Report], full: bool) -> Iterator[str]:
             yield f'<p class="quiet">not tried: {_prose("; ".join(report.not_tried))}</p>'
         for finding in report.findings:
             yield f"<section><h3>{_prose(finding.title)}</h3>"
-            yield from _evidence(finding, "harm", "<br>".join(map(escape, finding.harms)), full)
+            yield from _evidence(finding, "harm", "<br>".join(map(escape, harms_to_show(finding, full))), full)
         for heading, steps in advice_of(report):
             items = "".join(f"<li>{_prose(step)}</li>" for step in steps)
             yield f"<h3>{heading.capitalize()}</h3>" + (f"<ol>{items}</ol>" if len(steps) > 1 else f"<p>{_prose(steps[0])}</p>")

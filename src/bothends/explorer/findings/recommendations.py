@@ -47,6 +47,8 @@ class FunctionRecommender:
     def __init__(self, calls: Sequence[Sequence[FaultBoundary]], traits: Trait, ignored: Sequence[str]) -> None:
         steps = [b for call in calls for b in call]
         self._traits = traits | Trait.OWN | Trait.PLAIN
+        # Django's SQLite transactions fail at once if they write after a read while another one writes, unless they lock first.
+        self._locks = Trait.DJANGO | Trait.SQLITE in traits
         self._is_request = any(b.message.startswith("request") for b in steps)
         self._commits = max(([b for b, _ in commits_in(call, {}) if b.call is None] for call in calls), key=len)
         self._calls = len(calls)
@@ -72,7 +74,7 @@ class FunctionRecommender:
         later = [b for b in calls if not self._needs_row(b, _Step.MARK in wanted)]
         later = [b for b in later if is_rebuilt or by_row or any(_subject(b) in harm.tables for harm in harms)]
         moves += [choose_remedy(FindingCause.BEFORE_COMMIT, self._traits, _named(later))] if later else []
-        needs_transaction = by_row or (is_rebuilt and len(self._commits) > 1)
+        needs_transaction = by_row or (is_rebuilt and (self._locks or len(self._commits) > 1))
         texts: dict[_Step | str, list[str]] = {
             _Step.TRANSACTION: [self._transaction()] if needs_transaction else [],
             _Step.MARK: [self._mark()] if _Step.MARK in wanted else [],
@@ -90,8 +92,9 @@ class FunctionRecommender:
         follow_ups = set(map(_subject, self._follow_ups))
         struck = finding.faults[-1][1] if finding.faults else None
         is_follow_up_struck = struck is not None and struck.call is not None and _subject(struck) in follow_ups
-        if finding.cause is FindingCause.RACE and finding.where is not None:
-            yield f"{finding.remedy}; the data that is read up to {relative(finding.where)} must be read in that transaction"
+        if finding.cause is FindingCause.RACE:
+            place = f"; the code at {relative(finding.where)} must come after that" if finding.where else ""
+            yield _Step.TRANSACTION if self._locks else finding.remedy + place * ("unique" not in finding.remedy.lower())
             return
         if not finding.observed or (finding.cause is FindingCause.SWALLOWED and not is_follow_up_struck):
             yield finding.remedy + (f"; it comes from {relative(struck.where)}" if struck and struck.where else "")
@@ -128,8 +131,8 @@ class FunctionRecommender:
 
     def _transaction(self) -> str:
         places = listed(relative(b.where) for b in self._commits if b.where is not None)
-        today = f"; today it commits {len(self._commits)} times, at {places}" if len(self._commits) > 1 else ""
-        return choose_remedy(FindingCause.OTHER_TRANSACTION, self._traits) + today
+        today = f"; today it commits {len(self._commits)} times, in {places}" if len(self._commits) > 1 else ""
+        return choose_remedy(FindingCause.RACE if self._locks else FindingCause.OTHER_TRANSACTION, self._traits) + today
 
     def _mark(self) -> str:
         source = _ID_OF_A_REQUEST if self._is_request else "Make the id of the arguments, so that only a repeat has the same"

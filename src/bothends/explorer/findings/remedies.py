@@ -98,11 +98,15 @@ _REMEDIES: Mapping[FindingCause, Mapping[Trait, str]] = {
         Trait.OWN: "derive it from the message, so that each attempt has the same",
     },
     FindingCause.RACE: {
-        Trait.DOUBLED_ROW | Trait.DJANGO: "give the model a `UniqueConstraint`, and make the row with `get_or_create`",
-        Trait.DOUBLED_ROW | Trait.SQLALCHEMY: "give the table a `UniqueConstraint`, and add the row with your dialect's "
+        Trait.DOUBLED_ROW
+        | Trait.DJANGO: "remove any duplicates, give the model a `UniqueConstraint`, and make the row with `get_or_create`",
+        Trait.DOUBLED_ROW
+        | Trait.SQLALCHEMY: "remove any duplicates, give the table a `UniqueConstraint`, and add the row with your dialect's "
         "`insert(...).on_conflict_do_nothing()`",
-        Trait.DOUBLED_ROW: "give the table a unique constraint, and insert with `on conflict do nothing`",
-        Trait.OWN | Trait.SQLITE | Trait.DJANGO: "read and write in one `transaction.atomic()` that locks at its start, for "
+        Trait.DOUBLED_ROW: "remove any duplicates, give the table a unique constraint, and insert with `on conflict do nothing`",
+        Trait.OWN
+        | Trait.SQLITE
+        | Trait.DJANGO: "make all reads and changes in one `transaction.atomic()` that locks at its start, for "
         'which SQLite needs `"OPTIONS": {"transaction_mode": "IMMEDIATE"}` in DATABASES',
         Trait.OWN | Trait.SQLITE | Trait.SQLALCHEMY: "take SQLite's lock before anything is read: "
         '`session.connection().exec_driver_sql("begin immediate")`',
@@ -117,7 +121,7 @@ _REMEDIES: Mapping[FindingCause, Mapping[Trait, str]] = {
         "`session.scalars(select(Account).where(Account.id.in_(ids)).order_by(Account.id).with_for_update()).all()`",
     },
     FindingCause.FILE_TWICE: {
-        Trait.DJANGO: f"{FindingCause.FILE_TWICE.remedy}, for which a storage needs `allow_overwrite=True`"
+        Trait.DJANGO: f"{FindingCause.FILE_TWICE.remedy}; only then give its storage `allow_overwrite=True`"
     },
     FindingCause.NO_MARK: _MARK,
     FindingCause.MEMORY: _MARK,

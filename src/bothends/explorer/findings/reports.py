@@ -6,10 +6,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
-from bothends.explorer.findings.attempts import subject_named
 from bothends.explorer.findings.baseline_file import BaselineFileEntry
 from bothends.explorer.findings.causes import FindingCause
-from bothends.explorer.findings.harms import ObservedHarm
+from bothends.explorer.findings.harms import HarmKind, ObservedHarm
 from bothends.explorer.findings.stories import FindingStoryLine, relative, shortened
 from bothends.explorer.world.boundaries import Fault, FaultBoundary
 from bothends.telemetry.logs import one_line
@@ -59,6 +58,8 @@ class Finding:
     """What is harmed, how and by what, the worst first: ``orders.paid lost by a crash``. A baseline accepts these."""
     observed: tuple[ObservedHarm, ...] = field(default=(), compare=False, repr=False)
     """The same harms as objects."""
+    harmed: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
+    """The tables and calls that differ at the end of the story."""
     plan: tuple[str, ...] = ()
     """The steps of its function's recommendation, if that was made of several remedies."""
 
@@ -196,8 +197,15 @@ def baseline_lines(report: Report) -> Iterator[str]:
 
 
 def story_to_show(finding: Finding, full: bool) -> Sequence[FindingStoryLine]:
-    harmed = {subject_named(table) for harm in finding.observed for table in harm.tables}
-    return finding.story if full else shortened(finding.story, harmed)
+    return finding.story if full else shortened(finding.story, finding.harmed)
+
+
+def harms_to_show(finding: Finding, full: bool) -> Sequence[str]:
+    """Returns a finding's harms. Unless ``full``, work that is left undone is counted if another harm names all of it too."""
+    undone = [harm for harm in finding.observed if harm.how is HarmKind.UNDONE and not full]
+    parts = {str(part) for part in undone if any(set(part.tables) < set(whole.tables) for whole in undone)}
+    shown = [harm for harm in finding.harms if harm not in parts]
+    return shown + [f"{len(parts)} more, in which less is left undone (--full-story prints all)"] * bool(parts)
 
 
 def advice_of(report: Report) -> Iterator[tuple[str, Sequence[str]]]:
@@ -240,7 +248,7 @@ def _lines(report: Report, full: bool) -> Iterator[str]:
 def _finding(finding: Finding, number: int, count: int, full: bool) -> Iterator[str]:
     yield f"finding {number} of {count}: {finding.title}"
     yield from _evidence(finding, full)
-    for harm in finding.harms:
+    for harm in harms_to_show(finding, full):
         yield f"  harm: {harm}"
     yield f"  more: {reference_of(finding.cause)}"
     if finding.runs > 1:
