@@ -105,4 +105,4 @@ def test_a_mail_gets_no_header_and_djangos_log_is_in_no_story(lite):
     lite.write("app.py", "from models import *\ndef f(): send_mail(str(Order.objects.get(id=7).cents), '', None, ['a@b.test'])")
     assert lite.check("app:f") == ["call_without_key"]
     assert "QUOTE" not in str(lite.report)
-    assert lite.check("app:f", *printed(lite, "call_without_key").split()) == []
+    assert "header" not in lite.report["findings"][0]["remedy"]

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Set
 from dataclasses import dataclass
 
 from bothends.explorer.databases.saved_states import DEAD, KEY, MASKED, NO_KEY, TableDifference, VaryingColumnMasks, date_in
-from bothends.explorer.files.changes import only_files_are_doubled
+from bothends.explorer.files.changes import FILES, only_files_are_doubled
 from bothends.explorer.findings.attempts import RecordedStepsPerAttempt, attempts_at, commits_in, subject_named, subjects_of
 from bothends.explorer.findings.calls import effect_of, is_effect, same_keys, too_early
 from bothends.explorer.findings.references import RunVerdict, processed
@@ -382,7 +382,7 @@ def of_attempts(evidence: FailedRunEvidence) -> FindingCause | None:
         return None
     usual = [b for b in evidence.undisturbed.recording.boundaries if b.message == struck.message and is_effect(b)]
     fault = evidence.plan[struck.number]
-    if struck.kind is FaultPointKind.CALL and fault.is_error:
+    if struck.kind is FaultPointKind.CALL and fault.is_error and FILES not in subjects_of([struck]):
         rest = recording.boundaries[struck.number + 1 : _end_of_attempt(recording, struck.number)]
         if any(b.number in recording.followed for b in rest):
             rest = [b for b in rest + recording.boundaries[recording.follow_ups_from :] if b.number not in recording.followed]

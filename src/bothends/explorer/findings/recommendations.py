@@ -70,11 +70,14 @@ class FunctionRecommender:
             by_row, moves = [], [choose_remedy(FindingCause.CALL_WITHOUT_KEY, self._traits | Trait.MAIL, "send_mail")]
         else:
             for_mails = _ROW_FOR_EACH if any(traits_of_call(b.call) is Trait.MAIL for b in by_row) else ""
-            moves = [choose_remedy(FindingCause.HALF_DONE, Trait.HTTP, _named(by_row)) + for_mails] if by_row else []
+            for_files = ". Delete a file only if no row refers to it by then" if FILES in map(_subject, by_row) else ""
+            moves = (
+                [choose_remedy(FindingCause.HALF_DONE, Trait.HTTP, _named(by_row)) + for_mails + for_files] if by_row else []
+            )
         later = [b for b in calls if not self._needs_row(b, _Step.MARK in wanted)]
         later = [b for b in later if is_rebuilt or by_row or any(_subject(b) in harm.tables for harm in harms)]
         moves += [choose_remedy(FindingCause.BEFORE_COMMIT, self._traits, _named(later))] if later else []
-        needs_transaction = by_row or (is_rebuilt and (self._locks or len(self._commits) > 1))
+        needs_transaction = by_row or _Step.MARK in wanted or (is_rebuilt and (self._locks or len(self._commits) > 1))
         texts: dict[_Step | str, list[str]] = {
             _Step.TRANSACTION: [self._transaction()] if needs_transaction else [],
             _Step.MARK: [self._mark()] if _Step.MARK in wanted else [],

@@ -98,8 +98,7 @@ _REMEDIES: Mapping[FindingCause, Mapping[Trait, str]] = {
         Trait.OWN: "derive it from the message, so that each attempt has the same",
     },
     FindingCause.RACE: {
-        Trait.DOUBLED_ROW
-        | Trait.DJANGO: "remove any duplicates, give the model a `UniqueConstraint`, and make the row with `get_or_create`",
+        Trait.DOUBLED_ROW | Trait.DJANGO: "remove duplicates, give the model a `UniqueConstraint`, and use `get_or_create`",
         Trait.DOUBLED_ROW
         | Trait.SQLALCHEMY: "remove any duplicates, give the table a `UniqueConstraint`, and add the row with your dialect's "
         "`insert(...).on_conflict_do_nothing()`",
@@ -131,7 +130,8 @@ _REMEDIES: Mapping[FindingCause, Mapping[Trait, str]] = {
     },
     FindingCause.OTHER_TRANSACTION: {
         Trait.PLAIN | Trait.DJANGO: "make all changes within one `transaction.atomic()`",
-        Trait.PLAIN | Trait.SQLALCHEMY: "make all changes in one session, with one `commit()` at the end",
+        Trait.PLAIN | Trait.SQLALCHEMY: "make all changes in one session, with one `commit()` at the end, and `rollback()` "
+        "after any error, before an error handler can commit a part",
         Trait.PLAIN: "make all changes in one transaction, and commit once, at the end",
         Trait.OWN: _INBOX,
         Trait.DJANGO: "write everything on the handler's own connection, and leave the commit to the worker",

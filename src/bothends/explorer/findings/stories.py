@@ -148,13 +148,13 @@ def _weigh(story: Sequence[FindingStoryLine], harmed: Set[str]) -> list[int]:
         elif step.users and step.kind in (FaultPointKind.SQL, FaultPointKind.CALL):
             subjects = subjects_of([step])
             if is_effect(step) or step.call is not None:
-                chosen.setdefault((attempt, subjects), (n, 4 if subjects & harmed else 2))
+                chosen.setdefault((attempt, subjects, step.call and step.call.name), (n, 4 if subjects & harmed else 2))
                 chosen.pop((attempt, "read", frozenset()), None)
                 writing.add(attempt)
             elif subjects & harmed or attempt not in writing:  # an unrelated read may explain an early return
                 chosen[attempt, "read", subjects & harmed] = n, 3 if subjects & harmed else 1
         else:
-            chosen[attempt, line.text] = n, 2 if step.users or step.kind is FaultPointKind.COMMIT else 1
+            chosen[attempt, line.text] = n, 3 if step.kind is FaultPointKind.COMMIT else 2 if step.users else 1
     for n, weight in chosen.values():
         weights[n] = weight
     weights[-1] = 4
@@ -346,7 +346,7 @@ def _describe_files(difference: TableDifference) -> list[str]:
         elif should and does:
             state = f"has {does[1]} lines instead of {should[1]}" if does[1] != should[1] else "has other content"
         else:
-            state = "was not written" if should else "is one too many"
+            state = "is missing" if should else "is one too many"
         lines.append(f"the file {shown('path', path)} {state}")
     return lines[:_ROWS_MAX] + [f"... and {len(lines) - _ROWS_MAX} more files"] * (len(lines) > _ROWS_MAX)
 
