@@ -73,7 +73,7 @@ def test_two_requests_must_not_both_get_the_one_seat(lite, condition, causes):
         )
         == causes
     ), lite.report
-    assert says(lite, "notes", "undisturbed, call #2 is refused: status 409")
+    assert says(lite, "notes", "undisturbed, request #2 is refused: status 409")
 
 
 def test_a_module_that_is_imported_late_forgets_too(lite):

@@ -60,27 +60,21 @@ class FunctionRecommender:
         needs = [list(self._needs_of(finding)) for finding in findings]
         needs = [[] if FindingCause.OTHER.remedy in steps else steps for steps in needs]
         wanted = dict.fromkeys(step for steps in needs for step in steps)
-        is_rebuilt = bool({_Step.TRANSACTION, _Step.MARK} & wanted.keys()) or any(
-            f.cause is FindingCause.RACE for f in findings
-        )
-        harms = [harm for finding in findings for harm in finding.observed]
+        has_mark = _Step.MARK in wanted
+        is_rebuilt = has_mark or _Step.TRANSACTION in wanted or any(f.cause is FindingCause.RACE for f in findings)
         calls = self._follow_ups if is_rebuilt or _Step.MOVE_CALLS in wanted else []
-        by_row = [b for b in calls if self._needs_row(b, _Step.MARK in wanted)]
-        if not is_rebuilt and self._is_unavoidable(by_row, harms):
-            by_row, moves = [], [choose_remedy(FindingCause.CALL_WITHOUT_KEY, self._traits | Trait.MAIL, "send_mail")]
-        else:
-            for_mails = _ROW_FOR_EACH if any(traits_of_call(b.call) is Trait.MAIL for b in by_row) else ""
-            for_files = ". Delete a file only if no row refers to it by then" if FILES in map(_subject, by_row) else ""
-            moves = (
-                [choose_remedy(FindingCause.HALF_DONE, Trait.HTTP, _named(by_row)) + for_mails + for_files] if by_row else []
-            )
-        later = [b for b in calls if not self._needs_row(b, _Step.MARK in wanted)]
-        later = [b for b in later if is_rebuilt or by_row or any(_subject(b) in harm.tables for harm in harms)]
-        moves += [choose_remedy(FindingCause.BEFORE_COMMIT, self._traits, _named(later))] if later else []
-        needs_transaction = by_row or _Step.MARK in wanted or (is_rebuilt and (self._locks or len(self._commits) > 1))
+        by_row = [b for b in calls if self._needs_row(b, has_mark)]
+        later = [b for b in calls if not self._needs_row(b, has_mark)]
+        moves = [choose_remedy(FindingCause.BEFORE_COMMIT, self._traits, _named(later))] if later else []
+        needs_transaction = has_mark or (is_rebuilt and (self._locks or len(self._commits) > 1))
+        if not is_rebuilt and self._is_unavoidable(by_row, [harm for finding in findings for harm in finding.observed]):
+            moves.insert(0, choose_remedy(FindingCause.CALL_WITHOUT_KEY, self._traits | Trait.MAIL, "send_mail"))
+        elif by_row:
+            moves.insert(0, _write_rows(by_row))
+            needs_transaction = True
         texts: dict[_Step | str, list[str]] = {
             _Step.TRANSACTION: [self._transaction()] if needs_transaction else [],
-            _Step.MARK: [self._mark()] if _Step.MARK in wanted else [],
+            _Step.MARK: [self._mark()] if has_mark else [],
             **{step: [step] for step in wanted if isinstance(step, str)},
             _Step.MOVE_CALLS: moves,
         }
@@ -96,8 +90,7 @@ class FunctionRecommender:
         struck = finding.faults[-1][1] if finding.faults else None
         is_follow_up_struck = struck is not None and struck.call is not None and _subject(struck) in follow_ups
         if finding.cause is FindingCause.RACE:
-            place = f"; the code at {relative(finding.where)} must come after that" if finding.where else ""
-            yield _Step.TRANSACTION if self._locks else finding.remedy + place * ("unique" not in finding.remedy.lower())
+            yield _Step.TRANSACTION if self._locks else finding.remedy
             return
         if not finding.observed or (finding.cause is FindingCause.SWALLOWED and not is_follow_up_struck):
             yield finding.remedy + (f"; it comes from {relative(struck.where)}" if struck and struck.where else "")
@@ -165,6 +158,12 @@ def _belongs_after_commit(b: FaultBoundary) -> bool:
 def _subject(b: FaultBoundary) -> str:
     assert b.call is not None
     return FILES if b.call.name == "file.delete" else f"call {b.call.name}"
+
+
+def _write_rows(calls: Sequence[FaultBoundary]) -> str:
+    for_mails = _ROW_FOR_EACH if any(traits_of_call(b.call) is Trait.MAIL for b in calls) else ""
+    for_files = ". Delete a file only if no row refers to it by then" if FILES in map(_subject, calls) else ""
+    return choose_remedy(FindingCause.HALF_DONE, Trait.HTTP, _named(calls)) + for_mails + for_files
 
 
 def _named(calls: Sequence[FaultBoundary]) -> str:

@@ -103,9 +103,7 @@ _REMEDIES: Mapping[FindingCause, Mapping[Trait, str]] = {
         | Trait.SQLALCHEMY: "remove any duplicates, give the table a `UniqueConstraint`, and add the row with your dialect's "
         "`insert(...).on_conflict_do_nothing()`",
         Trait.DOUBLED_ROW: "remove any duplicates, give the table a unique constraint, and insert with `on conflict do nothing`",
-        Trait.OWN
-        | Trait.SQLITE
-        | Trait.DJANGO: "make all reads and changes in one `transaction.atomic()` that locks at its start, for "
+        Trait.OWN | Trait.SQLITE | Trait.DJANGO: "do all reads and writes in one `transaction.atomic()` that locks first, for "
         'which SQLite needs `"OPTIONS": {"transaction_mode": "IMMEDIATE"}` in DATABASES',
         Trait.OWN | Trait.SQLITE | Trait.SQLALCHEMY: "take SQLite's lock before anything is read: "
         '`session.connection().exec_driver_sql("begin immediate")`',
