@@ -195,9 +195,9 @@ def test_writing_the_same_path_again_is_harmless(action, home):
 @pytest.mark.parametrize(
     ("action", "said"),
     [
-        (lambda: appended("ledger"), "lines is 2 instead of 1"),
-        (lambda: appended("ledger", f"{time()}\n"), "lines is 2 instead of 1"),
-        (lambda: Path(f"uploads/{uuid.uuid4()}").write_text("2.50"), "changed files: one too many"),
+        (lambda: appended("ledger"), "the file ledger has 2 lines instead of 1"),
+        (lambda: appended("ledger", f"{time()}\n"), "the file ledger has 2 lines instead of 1"),
+        (lambda: Path(f"uploads/{uuid.uuid4()}").write_text("2.50"), "is one too many"),
     ],
     ids=["append", "append the time", "another name"],
 )

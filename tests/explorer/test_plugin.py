@@ -65,7 +65,7 @@ def test_it(survives_every_crash):
             "*plugin_shop.py:*",
             "*the process dies here*",
             "*in the end: booked: one too many (no='1')*",
-            "*remedy: keep the inbox*",
+            "*recommendation: keep the inbox*",
         ]
     )
 

@@ -100,9 +100,9 @@ _REMEDIES: Mapping[FindingCause, Mapping[Trait, str]] = {
     FindingCause.RACE: {
         Trait.DOUBLED_ROW | Trait.DJANGO: "remove duplicates, give the model a `UniqueConstraint`, and use `get_or_create`",
         Trait.DOUBLED_ROW
-        | Trait.SQLALCHEMY: "remove any duplicates, give the table a `UniqueConstraint`, and add the row with your dialect's "
+        | Trait.SQLALCHEMY: "remove duplicates, give the table a `UniqueConstraint`, and add the row with your dialect's "
         "`insert(...).on_conflict_do_nothing()`",
-        Trait.DOUBLED_ROW: "remove any duplicates, give the table a unique constraint, and insert with `on conflict do nothing`",
+        Trait.DOUBLED_ROW: "remove duplicates, give the table a unique constraint, and insert with `on conflict do nothing`",
         Trait.OWN | Trait.SQLITE | Trait.DJANGO: "do all reads and writes in one `transaction.atomic()` that locks first, for "
         'which SQLite needs `"OPTIONS": {"transaction_mode": "IMMEDIATE"}` in DATABASES',
         Trait.OWN | Trait.SQLITE | Trait.SQLALCHEMY: "take SQLite's lock before anything is read: "
