@@ -29,6 +29,7 @@ from bothends.explorer.findings.undisturbed import failures, refused, wrong_call
 from bothends.explorer.simulations import A_MOMENT_S, ANOTHER_DAY_S, CheckerSimulation, SimulatedRunResult
 from bothends.explorer.world.boundaries import Fault, FaultBoundary, FaultPointKind, Plan
 from bothends.explorer.world.meetings import (
+    AFTERWARDS,
     COPY,
     GETS,
     ConsumerMessagePair,
@@ -143,7 +144,8 @@ class FaultSearch:
             for n, _ in enumerate(code.messages, 1)
         ]
         own = [finding for finding in findings if finding.consumer == code.name and finding.cause not in UNCHECKED]
-        planned = FunctionRecommender(calls, self.traits, self.simulation.ignore).apply_to(own)
+        seen = [line.step for finding in own for line in finding.story if line.step and line.step.message != AFTERWARDS]
+        planned = FunctionRecommender(calls, seen, self.traits, self.simulation.ignore).apply_to(own)
         return [planned[own.index(finding)] if finding in own else finding for finding in findings]
 
     def _follow_ups_not_tried(self) -> list[str]:

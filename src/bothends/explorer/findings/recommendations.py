@@ -27,8 +27,8 @@ _ID_OF_A_REQUEST = (
     "header, so that other content never counts as a repeat. Add the token to --call, and answer a repeat as a success"
 )
 _ROW_FOR_EACH = (
-    ". Give each recipient a row: then a bad address holds up no other, and a crash repeats one mail at most. Keep the To "
-    "header as it is"
+    ". Give each recipient a row: then a bad address holds up no other, and a crash repeats one mail at most. If one mail has "
+    "several recipients, keep them all in its To header"
 )
 _MORE = (HarmKind.DOUBLED, HarmKind.EXTRA)
 
@@ -42,17 +42,20 @@ class _Step(enum.Enum):
 
 
 class FunctionRecommender:
-    """Plans the recommendation for a function that is checked as it is. ``calls`` has the steps of each undisturbed call."""
+    """Plans the recommendation for a function that is checked as it is. ``calls`` has the steps of each undisturbed call,
+    and ``seen`` those of the findings' stories, in which the code may take other paths."""
 
-    def __init__(self, calls: Sequence[Sequence[FaultBoundary]], traits: Trait, ignored: Sequence[str]) -> None:
+    def __init__(
+        self, calls: Sequence[Sequence[FaultBoundary]], seen: Sequence[FaultBoundary], traits: Trait, ignored: Sequence[str]
+    ) -> None:
         steps = [b for call in calls for b in call]
         self._traits = traits | Trait.OWN | Trait.PLAIN
         # Django's SQLite transactions fail at once if they write after a read while another one writes, unless they lock first.
         self._locks = Trait.DJANGO | Trait.SQLITE in traits
         self._is_request = any(b.message.startswith("request") for b in steps)
         self._commits = max(([b for b, _ in commits_in(call, {}) if b.call is None] for call in calls), key=len)
-        self._calls = len(calls)
-        self._follow_ups = [b for b in steps if b.call is not None and _belongs_after_commit(b) and b.call.name not in ignored]
+        self._is_each_mail_marked = len(self._commits) * len(calls) >= sum(traits_of_call(b.call) is Trait.MAIL for b in steps)
+        self._follow_ups = [b for b in (*steps, *seen) if b.call and _belongs_after_commit(b) and b.call.name not in ignored]
 
     def apply_to(self, findings: Sequence[Finding]) -> list[Finding]:
         """Returns the findings with the recommendation. Each one's remedy becomes the step that does most for it. A finding
@@ -123,7 +126,7 @@ class FunctionRecommender:
         """Returns whether ``calls`` are mails that are each marked as sent already, so that only a crash can repeat one."""
         are_mails = {traits_of_call(b.call) for b in calls} == {Trait.MAIL}
         is_only_doubled = all(harm.how is HarmKind.DOUBLED for harm in harms if "call send_mail" in harm.tables)
-        return are_mails and is_only_doubled and len(self._commits) * self._calls >= len(calls)
+        return are_mails and is_only_doubled and self._is_each_mail_marked
 
     def _transaction(self) -> str:
         places = listed(relative(b.where) for b in self._commits if b.where is not None)
