@@ -24,12 +24,14 @@ from bothends.testing.stand_ins import CommitDependentCallKind
 _REPEATS = (HarmTriggerKind.REPEAT, HarmTriggerKind.LATE_REPEAT)
 _ID_OF_A_REQUEST = (
     "Make the id a hash of the user, the request's content and a random token in a hidden form field or an Idempotency-Key "
-    "header, so that other content never counts as a repeat. Add the token to --call, and answer a repeat as a success"
+    "header, so that other content never counts as a repeat. Add the token to --call. Answer a repeat as a success, and "
+    "record no id for a request that you refuse"
 )
 _ROW_FOR_EACH = (
     ". Give each recipient a row: then a bad address holds up no other, and a crash repeats one mail at most. If one mail has "
     "several recipients, keep them all in its To header"
 )
+_IF_CAUGHT = ". The error comes from {}. If a library catches it, as Django's cache does, change nothing and accept the harm"
 _MORE = (HarmKind.DOUBLED, HarmKind.EXTRA)
 
 
@@ -96,7 +98,7 @@ class FunctionRecommender:
             yield _Step.TRANSACTION if self._locks else finding.remedy
             return
         if not finding.observed or (finding.cause is FindingCause.SWALLOWED and not is_follow_up_struck):
-            yield finding.remedy + (f"; it comes from {relative(struck.where)}" if struck and struck.where else "")
+            yield finding.remedy + (_IF_CAUGHT.format(relative(struck.where)) if struck and struck.where else "")
             return
         for harm in finding.observed:
             is_follow_up = not follow_ups.isdisjoint(harm.tables) and not (FILES in harm.tables and harm.how in _MORE)
