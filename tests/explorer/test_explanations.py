@@ -5,6 +5,8 @@ import re
 
 import pytest
 
+from bothends.explorer.functions.web import CheckedAppHttpResponse
+from bothends.explorer.world.outside import shown
 from tests.explorer.programs import causes_of
 
 LONG = """
@@ -69,18 +71,26 @@ def test_a_folder_with_most_boundaries_gets_a_hint_that_works(lite):
         ("return redirect('/join')", "redirect('/welcome')", []),
         ("flash('Please try again.')", "redirect('/welcome')", []),
         ("return {'ok': False}", "{'ok': True, 'id': uuid.uuid4()}", []),
+        ("return '<p>Please try again.</p><h1>Join</h1>'", "'<h1>Join</h1>'", []),
         ("pass", "{'ok': True, 'id': uuid.uuid4()}", ["swallowed"]),
+        ("return {'id': None}, 201", "{'id': 7}, 201", ["swallowed"]),
     ],
-    ids=["a page", "another redirect", "a flashed message", "other JSON", "the usual answer"],
+    ids=["a page", "another redirect", "a flashed message", "other JSON", "an alert", "the usual answer", "created"],
 )
 def test_an_error_is_swallowed_only_if_the_answer_is_the_usual_one(lite, on_error, answer, causes):
     assert causes_of(lite, FORM.replace("ON_ERROR", on_error).replace("ANSWER", answer), "--call=POST /join") == causes
+    assert any("taken for a refusal" in note for note in lite.report["notes"]) == (not causes)
 
 
 def test_a_refusal_shows_the_text_of_its_page(lite):
     code = FORM.replace("ON_ERROR", "raise").replace("ANSWER", "''")
     assert causes_of(lite, code, "--call=POST /join Referer:https://other.test/") == ["fails"]
     assert lite.report["could_not_check"][0]["in_the_end"] == ["refused: status 400 Bad Request The referrer does not match."]
+
+
+def test_a_page_is_shown_from_its_alert_on_and_without_its_secrets():
+    page = b"<nav>Home</nav><p class='alert'>Expired.</p><h1>Join</h1><th>password</th><td>hunter2</td> <b>token</b>: abc"
+    assert shown("", CheckedAppHttpResponse(body=page).text()) == "Expired. Join password: *** token: ***"
 
 
 @pytest.mark.parametrize(("call", "sender"), [("--call=POST /join", "client"), ("--call=", "caller")], ids=["view", "function"])
@@ -96,11 +106,11 @@ def test_a_logged_error_has_its_place_and_no_placeholder(lite):
     code = """
         import logging
         def f():
-            logging.getLogger("shop").error("%s: %d of %r", "hunter2", 7, KeyError())
+            logging.getLogger("shop").error("%s: %d%% of %d", "hunter2", 7, 4111111111111111)
             sql("update orders set paid = true")
     """
     causes_of(lite, code, "--budget=3")
-    assert "undisturbed, the code logs an error: ‹str›: 7 of ‹KeyError› at app.py:20" in lite.report["notes"]
+    assert "undisturbed, the code logs an error: ‹str›: 7% of ‹int› at app.py:20" in lite.report["notes"]
 
 
 def test_the_columns_of_a_row_are_one_harm_which_old_and_new_baselines_accept(lite):

@@ -1,5 +1,7 @@
 """Each function gets one recommendation. Code that follows it has no finding."""
 
+import pytest
+
 from bothends.explorer import Finding, Report
 from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.programs import causes_of, endings
@@ -73,6 +75,35 @@ def f():
     transaction, task = lite.report["recommendations"][0]["steps"]
     assert "today it commits 2 times" in transaction
     assert task.startswith("call outside.delay (app.py:26) after the commit, also where a retry")
+
+
+def test_a_file_whose_deletion_is_the_mark_gets_another_mark(lite):
+    lite.write("order-9", "9")
+    code = """
+def f():
+    if os.path.exists("order-9"):
+        with transaction() as db:
+            db.execute("insert into pending values (9)")
+            os.remove("order-9")
+"""
+    check(lite, code)
+    _, mark, rows = lite.report["recommendations"][0]["steps"]
+    assert ("insert into handled" in mark, rows.startswith("in place of file.delete")) == (True, True)
+
+
+@pytest.mark.parametrize(
+    ("between", "advice"), [("", "accept that"), ("    for to in waiting:\n", "Give each recipient a row")]
+)
+def test_a_repeated_mail_is_to_be_accepted_only_if_each_is_marked_at_once(lite, between, advice):
+    code = f"""
+def f():
+    waiting = [to for to in (1, 2) if not sql("select 1 from unsent where id = ?", to)]
+    for to in waiting:
+        mail(f"{{to}}@shop.test")
+{between}        sql("insert or ignore into unsent values (?)", to)
+"""
+    check(lite, code, "--baseline=baseline.toml", "--accept=send_mail doubled by a race: only one scheduler runs")
+    assert advice in lite.report["recommendations"][0]["steps"][-1]
 
 
 def test_a_cause_that_is_uncertain_gets_no_recommendation():

@@ -127,7 +127,7 @@ class FaultSearch:
             self.depth,
             simulation.seed,
             self.complete,
-            tuple(noted),
+            tuple(dict.fromkeys(noted)),
             (*left, *self._follow_ups_not_tried()),
             unchecked=unchecked,
             accepted=(*self.baseline.accepted(), *self.baseline.added()),

@@ -81,7 +81,7 @@ def _bulk(steps: Sequence[FaultBoundary], ignored: Sequence[str]) -> Iterator[st
             counts.update(str(folder) for folder in PurePosixPath(b.call.arguments[0][1]).parents if folder.name)
     bulky = [name for name, count in counts.items() if max(len(steps) / 2, _BULK_MIN) < count < len(effects)]
     if bulky and (name := max(bulky, key=len)) not in ignored:  # the longest is the innermost folder
-        hint = f"if it is an index, a cache or a log, add --ignore {shlex.quote(name)}"
+        hint = f"if it is an index, a cache or a log, add --ignore {shlex.quote(shown('path', name))}"
         yield f"{counts[name]} of {len(steps)} boundaries change {shown('path', name)}; {hint}"
 
 
@@ -113,6 +113,8 @@ def _idle_items(simulation: CheckerSimulation, recording: FaultInjectingRunRecor
 
 def closing_notes(simulation: CheckerSimulation) -> Iterator[str]:
     """Yields the report's notes that are known only after all runs, such as ignored names that matched nothing."""
+    if simulation.project is not None:
+        yield from simulation.project.caller_notes
     for name in simulation.ignore:
         if name not in simulation.ignored:
             yield f"{name} is ignored, but no table, column, call or file has that name; write it as a finding does"

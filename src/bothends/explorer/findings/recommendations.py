@@ -7,6 +7,7 @@ before the commit. So the steps are chosen by what is harmed and by what, and th
 import enum
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from itertools import zip_longest
 
 from bothends.explorer.files.changes import FILES
 from bothends.explorer.findings.attempts import commits_in
@@ -52,33 +53,35 @@ class FunctionRecommender:
     ) -> None:
         steps = [b for call in calls for b in call]
         self._traits = traits | Trait.OWN | Trait.PLAIN
-        # Django's SQLite transactions fail at once if they write after a read while another one writes, unless they lock first.
-        self._locks = Trait.DJANGO | Trait.SQLITE in traits
         self._is_request = any(b.message.startswith("request") for b in steps)
         self._commits = max(([b for b, _ in commits_in(call, {}) if b.call is None] for call in calls), key=len)
-        self._is_each_mail_marked = len(self._commits) * len(calls) >= sum(traits_of_call(b.call) is Trait.MAIL for b in steps)
+        self._is_each_mail_marked = all(map(_marks_each_mail, calls))
         self._follow_ups = [b for b in (*steps, *seen) if b.call and _belongs_after_commit(b) and b.call.name not in ignored]
 
     def apply_to(self, findings: Sequence[Finding]) -> list[Finding]:
         """Returns the findings with the recommendation. Each one's remedy becomes the step that does most for it. A finding
         whose cause is uncertain is returned unchanged."""
+        has_race = any(finding.cause is FindingCause.RACE for finding in findings)
+        # On SQLite, the lock belongs to the transaction. Django's needs it even without a race: it fails at once if it writes
+        # after a read while another one writes.
+        locks = Trait.SQLITE in self._traits and (has_race or Trait.DJANGO in self._traits)
         needs = [list(self._needs_of(finding)) for finding in findings]
         needs = [[] if FindingCause.OTHER.remedy in steps else steps for steps in needs]
         wanted = dict.fromkeys(step for steps in needs for step in steps)
         has_mark = _Step.MARK in wanted
-        is_rebuilt = has_mark or _Step.TRANSACTION in wanted or any(f.cause is FindingCause.RACE for f in findings)
+        is_rebuilt = has_mark or _Step.TRANSACTION in wanted or has_race
         calls = self._follow_ups if is_rebuilt or _Step.MOVE_CALLS in wanted else []
         by_row = [b for b in calls if self._needs_row(b, has_mark)]
         later = [b for b in calls if not self._needs_row(b, has_mark)]
         moves = [choose_remedy(FindingCause.BEFORE_COMMIT, self._traits, _named(later))] if later else []
-        needs_transaction = has_mark or (is_rebuilt and (self._locks or len(self._commits) > 1))
+        needs_transaction = has_mark or (is_rebuilt and (locks or len(self._commits) > 1))
         if not is_rebuilt and self._is_unavoidable(by_row, [harm for finding in findings for harm in finding.observed]):
             moves.insert(0, choose_remedy(FindingCause.CALL_WITHOUT_KEY, self._traits | Trait.MAIL, "send_mail"))
         elif by_row:
             moves.insert(0, _write_rows(by_row))
             needs_transaction = True
         texts: dict[_Step | str, list[str]] = {
-            _Step.TRANSACTION: [self._transaction()] if needs_transaction else [],
+            _Step.TRANSACTION: [self._transaction(locks)] if needs_transaction else [],
             _Step.MARK: [self._mark()] if has_mark else [],
             **{step: [step] for step in wanted if isinstance(step, str)},
             _Step.MOVE_CALLS: moves,
@@ -91,11 +94,12 @@ class FunctionRecommender:
 
     def _needs_of(self, finding: Finding) -> Iterator[_Step | str]:
         """Yields the steps that a finding needs, beginning with that for its worst harm. A text is a remedy of its own."""
-        follow_ups = set(map(_subject, self._follow_ups))
+        follow_ups = {name for b in self._follow_ups if b.call for name in (_subject(b), f"call {b.call.name}")}
         struck = finding.faults[-1][1] if finding.faults else None
         is_follow_up_struck = struck is not None and struck.call is not None and _subject(struck) in follow_ups
         if finding.cause is FindingCause.RACE:
-            yield _Step.TRANSACTION if self._locks else finding.remedy
+            is_lock = finding.remedy == choose_remedy(FindingCause.RACE, self._traits)
+            yield _Step.TRANSACTION if Trait.SQLITE in self._traits and is_lock else finding.remedy
             return
         if not finding.observed or (finding.cause is FindingCause.SWALLOWED and not is_follow_up_struck):
             yield finding.remedy + (_IF_CAUGHT.format(relative(struck.where)) if struck and struck.where else "")
@@ -111,6 +115,8 @@ class FunctionRecommender:
                 yield finding.remedy if finding.cause is FindingCause.STALE else _Step.MARK
             elif is_follow_up or (is_follow_up_struck and finding.cause in _OF_A_FOLLOW_UP):
                 yield _Step.MOVE_CALLS
+                if is_row and finding.cause is FindingCause.MARKED_EARLY:  # that call was the mark, so another must replace it
+                    yield _Step.MARK
             elif not is_row or len(self._commits) < 2 or finding.cause not in _OF_SEVERAL_COMMITS:
                 yield finding.remedy
             if is_row and len(self._commits) > 1 and finding.cause in (*_OF_SEVERAL_COMMITS, FindingCause.FAILS_AGAIN):
@@ -130,10 +136,13 @@ class FunctionRecommender:
         is_only_doubled = all(harm.how is HarmKind.DOUBLED for harm in harms if "call send_mail" in harm.tables)
         return are_mails and is_only_doubled and self._is_each_mail_marked
 
-    def _transaction(self) -> str:
+    def _transaction(self, locks: bool) -> str:
         places = listed(relative(b.where) for b in self._commits if b.where is not None)
         today = f"; today it commits {len(self._commits)} times, in {places}" if len(self._commits) > 1 else ""
-        return choose_remedy(FindingCause.RACE if self._locks else FindingCause.OTHER_TRANSACTION, self._traits) + today
+        whole, lock = (choose_remedy(cause, self._traits) for cause in (FindingCause.OTHER_TRANSACTION, FindingCause.RACE))
+        if locks and Trait.SQLALCHEMY in self._traits:
+            return f"{whole}{today}; {lock}"
+        return (lock if locks else whole) + today
 
     def _mark(self) -> str:
         source = _ID_OF_A_REQUEST if self._is_request else "Make the id of the arguments, so that only a repeat has the same"
@@ -143,7 +152,12 @@ class FunctionRecommender:
         )
 
 
-_OF_A_FOLLOW_UP = (FindingCause.SWALLOWED, FindingCause.TIMEOUT_AS_FAILURE, FindingCause.BEFORE_COMMIT)
+_OF_A_FOLLOW_UP = (
+    FindingCause.SWALLOWED,
+    FindingCause.TIMEOUT_AS_FAILURE,
+    FindingCause.BEFORE_COMMIT,
+    FindingCause.MARKED_EARLY,
+)
 """Causes that come from the struck call, whatever they harm."""
 _OF_SEVERAL_COMMITS = (
     FindingCause.OTHER_TRANSACTION,
@@ -154,6 +168,12 @@ _OF_SEVERAL_COMMITS = (
     FindingCause.CALL_WITHOUT_KEY,
 )
 """Causes whose harm to rows, after a crash or an error, is cured by one transaction."""
+
+
+def _marks_each_mail(steps: Sequence[FaultBoundary]) -> bool:
+    """Returns whether each mail is followed by a commit, before the next mail."""
+    order = [b for b, _ in commits_in(steps, {}) if b.call is None or traits_of_call(b.call) is Trait.MAIL]
+    return all(b.call is None or (after is not None and after.call is None) for b, after in zip_longest(order, order[1:]))
 
 
 def _belongs_after_commit(b: FaultBoundary) -> bool:

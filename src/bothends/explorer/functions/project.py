@@ -50,7 +50,7 @@ from bothends.testing.patches import replacing
 from bothends.testing.stand_ins import DuplicateCallCountMode
 
 _NAMES_MAX = 10
-_PLACEHOLDER = re.compile(r"%(\(\w+\))?[-#+.\d]*[a-z]")
+_PLACEHOLDER = re.compile(r"%%|%(\(\w+\))?[-#+.\d]*[a-z]")
 _ASKED = ("database_list", "foreign_keys")
 """The pragmas that the check itself reads."""
 _METHODS = {
@@ -75,6 +75,7 @@ class CheckerProjectAdapter:
 
     def __init__(self, caller: CheckerFunctionCaller, named: Sequence[str]) -> None:
         self._caller = caller
+        self.caller_notes = caller.notes
         self._named = named
         self._sources, self.servers = UserDatabaseFinder(), FakeHttpServers()
         self._holders = UserDbRedirector(self._sources, lambda: self.scene.recording.is_beside, self._refuse)
@@ -172,10 +173,12 @@ class CheckerProjectAdapter:
 
     def _log_error(self, msg: object, *args: object, **_: object) -> None:
         """Replaces ``Logger.error``, and records that the code logged an error, since it may have skipped its work. Arguments
-        may be secret, so all but numbers are shown by their class."""
+        may be secret, so all but small numbers are shown by their class."""
         if self.scene.recording.running:
-            values = (str(arg) if type(arg) in (int, float) else f"‹{type(arg).__name__}›" for arg in args)
-            text = _PLACEHOLDER.sub(lambda _: next(values, "…"), str(msg)) if args else str(msg)
+            values = (str(arg) if type(arg) is int and 0 <= arg < 1000 else f"‹{type(arg).__name__}›" for arg in args)
+            text = (
+                _PLACEHOLDER.sub(lambda found: "%" if found[0] == "%%" else next(values, "…"), str(msg)) if args else str(msg)
+            )
             suffix = f" ({type(error).__name__})" if (error := sys.exception()) else ""
             place = "".join(f" at {os.path.basename(line.file)}:{line.line}" for line in users_place(is_user_file)[:1])
             self.scene.recording.note("logs", shown("", text) + suffix + place)
@@ -251,7 +254,7 @@ class CheckerProjectAdapter:
             yield f"stand-ins answer {', '.join(list(names)[:_NAMES_MAX])}"
         if fields := list(self.servers.asked)[:_NAMES_MAX]:
             yield f"their answers have made-up values for {', '.join(fields)}; --answer gives real ones"
-        yield from self._caller.notes
+        yield from self.caller_notes
 
 
 def _imported_by(module: ModuleType) -> Iterator[str]:

@@ -29,8 +29,12 @@ from bothends.explorer.world.outside import shown
 from bothends.explorer.world.workers import defined_at
 from bothends.testing.guard import SourceLocation, is_user_file
 
+_DIFFERS = "after an error, an answer that differs from the usual one is taken for a refusal"
 _BODY_MAX = 200_000
-_MARKUP = re.compile(r"<(script|style|title|nav)\b.*?(</\1>|\Z)|<[^<>]*>", re.DOTALL | re.IGNORECASE)
+_MARKUP = re.compile(r"<(script|style|title|nav)[\s>].*?(</\1>|\Z)|<[^<>]*>", re.DOTALL | re.IGNORECASE)
+_MAIN = re.compile(r"<h1|<\w+ [^<>]*\b(alert|error|flash)", re.IGNORECASE)
+_LABEL_END = re.compile(r"(</\w+>)?:?\s*</(th|dt|label)>|</\w+>:")
+"""Matches the end of a label. With a colon in its place, a secret after it is recognised and hidden."""
 _WORD = re.compile(r"(?<![\w-])[^\W\d]{1,19}(?![\w-])")
 _ANNOUNCERS = ("django.core.signals", "flask.signals")
 """Modules of frameworks that answer an error with status 500, and send it as ``got_request_exception``."""
@@ -64,18 +68,21 @@ class CheckedAppHttpResponse:
     def add(self, body: bytes) -> None:
         self.body += body[: _BODY_MAX - len(self.body)]
 
-    @property
-    def text(self) -> str:
-        """The body on one line. Of a page, only the text that a person would read, from its main heading on."""
+    def text(self, *, whole: bool = False) -> str:
+        """Returns the body on one line. Of a page, that is the text that a person would read, from its first alert or its main
+        heading on, unless ``whole``."""
         text = self.body.decode(errors="replace")
         if text.lstrip().startswith("<"):
-            text = html.unescape(_MARKUP.sub(" ", text[max(text.find("<h1"), 0) :]))
+            start = None if whole else _MAIN.search(text)
+            text = html.unescape(_MARKUP.sub(" ", _LABEL_END.sub(":", text[start.start() if start else 0 :])))
         return " ".join(text.split())
 
     @property
     def outline(self) -> tuple[object, ...]:
-        """The parts by which two answers are compared, without ids and tokens."""
-        return self.status, tuple(_WORD.findall(self.location)), self.cookies, tuple(_WORD.findall(self.text))
+        """The parts by which two answers are compared, without ids and tokens. Status 201 or 202 says by itself that the work
+        is done, whatever the body has."""
+        words = () if self.status in (201, 202) else tuple(_WORD.findall(self.text(whole=True)))
+        return self.status, tuple(_WORD.findall(self.location)), self.cookies, words
 
 
 class WebAppCaller(CheckerFunctionCaller):
@@ -181,10 +188,13 @@ class WebAppCaller(CheckerFunctionCaller):
         if response.status >= 500 and response.errors:
             raise response.errors[-1]
         if response.status >= 400:
-            raise Rejected(response.status, shown("", response.text))
+            raise Rejected(response.status, shown("", response.text()))
         if self._shows_error(request, response):
             recording.note("differs", "the answer differs")
-            raise Rejected(response.status, f"unlike the usual answer: {shown('', response.location or response.text)}")
+            told = shown("path", response.location) or shown("", response.text())
+            if not any(note.startswith(_DIFFERS) for note in self.notes):
+                self.notes.append(f"{_DIFFERS}, such as status {response.status} {told}")
+            raise Rejected(response.status, f"unlike the usual answer: {told}")
         if type(recording.plan) is dict and not recording.plan and not recording.is_moot:
             self._usual.setdefault(id(request), set()).add(response.outline)
         if self._leads_to_login(request, response):
