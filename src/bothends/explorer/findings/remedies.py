@@ -40,7 +40,7 @@ _MARK = {
 _LOCK = "before anything is read, lock one row that both need and that exists already"
 _ROW_FOR_IT = (
     f"in place of {_CALL}, write a row with the arguments in that transaction; schedule one periodic task to make each "
-    "row's call and then delete the row, and name it with --then module:function"
+    "row's call and, if that succeeds, delete the row; name it with --then module:function"
 )
 _ALSO_IN_A_RETRY = "also where a retry finds the work done, instead of returning early"
 
