@@ -62,8 +62,8 @@ def _page(name: str, reports: Sequence[Report], full: bool) -> Iterator[str]:
             yield f'<p class="quiet">{_prose(note)}</p>'
         if report.ok:
             yield f'<p class="quiet">not tried: {_prose("; ".join(report.not_tried))}</p>'
-        for finding in report.findings:
-            yield f"<section><h3>{_prose(finding.title)}</h3>"
+        for number, finding in enumerate(report.findings, 1):
+            yield f"<section><h3>{number}. {_prose(finding.title)}</h3>"
             yield from _evidence(finding, "harm", "<br>".join(map(escape, harms_to_show(finding, full))), full)
         for heading, steps in advice_of(report):
             items = "".join(f"<li>{_prose(step)}</li>" for step in steps)
