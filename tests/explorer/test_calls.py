@@ -171,4 +171,4 @@ def test_one_key_for_equal_calls_of_two_messages_is_noted():
     service = Service("calls")
     service.consumer("refunds").handle(Paid)(lambda paid, ctx: gateway.refund(5, idempotency_key="refund"))
     (note,) = replay(NO_FAULT, service, [ONE, TWO]).notes
-    assert note.startswith("several messages make the same call with the same key")
+    assert note.startswith("several runs make the same call with the same key")
