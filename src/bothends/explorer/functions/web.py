@@ -33,7 +33,7 @@ _DIFFERS = "after an error, an answer that differs from the usual one is taken f
 _BODY_MAX = 200_000
 _MARKUP = re.compile(r"<(script|style|title|nav)[\s>].*?(</\1>|\Z)|<[^<>]*>", re.DOTALL | re.IGNORECASE)
 _MAIN = re.compile(r"<h1|<\w+ [^<>]*\b(alert|error|flash)", re.IGNORECASE)
-_LABEL_END = re.compile(r"(</\w+>)?:?\s*</(th|dt|label)>|</\w+>:")
+_LABEL_END = re.compile(r"(</\w+>)?:? ?</(th|dt|label)>|</\w+>:")
 """Matches the end of a label. With a colon in its place, a secret after it is recognised and hidden."""
 _WORD = re.compile(r"(?<![\w-])[^\W\d]{1,19}(?![\w-])")
 _ANNOUNCERS = ("django.core.signals", "flask.signals")
@@ -71,8 +71,8 @@ class CheckedAppHttpResponse:
     def text(self, *, whole: bool = False) -> str:
         """Returns the body on one line. Of a page, that is the text that a person would read, from its first alert or its main
         heading on, unless ``whole``."""
-        text = self.body.decode(errors="replace")
-        if text.lstrip().startswith("<"):
+        text = " ".join(self.body.decode(errors="replace").split())  # first, so that no pattern meets a long run of spaces
+        if text.startswith("<"):
             start = None if whole else _MAIN.search(text)
             text = html.unescape(_MARKUP.sub(" ", _LABEL_END.sub(":", text[start.start() if start else 0 :])))
         return " ".join(text.split())
