@@ -57,6 +57,18 @@ ADDS = {
                 session.commit()
     """,
 }
+MARKED_MAIL = """
+    from models import *
+    def f(id=7):
+        with transaction.atomic():
+            is_new = True  # mark
+            if is_new:
+                Order.objects.filter(id=id).update(cents=0)  # stands for the mail's row
+    def send():
+        for order in Order.objects.filter(cents=0):
+            send_mail(str(order.id), "", None, ["a@b.test"])
+            Order.objects.filter(id=order.id).update(cents=1)
+"""
 TWO_CALLS = ("app:add", "--call", "1", "--call", "2")
 
 
@@ -105,4 +117,6 @@ def test_a_mail_gets_no_header_and_djangos_log_is_in_no_story(lite):
     lite.write("app.py", "from models import *\ndef f(): send_mail(str(Order.objects.get(id=7).cents), '', None, ['a@b.test'])")
     assert lite.check("app:f") == ["call_without_key"]
     assert "QUOTE" not in str(lite.report)
-    assert "header" not in lite.report["findings"][0]["remedy"]
+    assert "Idempotency-Key" not in str(lite.report["recommendations"])
+    lite.write("app.py", MARKED_MAIL, {"is_new = True  # mark": printed(lite, "call_without_key")})
+    assert lite.check("app:f", "--then=app:send") == []

@@ -1,5 +1,7 @@
 """Each function gets one recommendation. Code that follows it has no finding."""
 
+import shlex
+
 import pytest
 
 from bothends.explorer import Finding, Report
@@ -103,7 +105,10 @@ def f():
 {between}        sql("insert or ignore into unsent values (?)", to)
 """
     check(lite, code, "--baseline=baseline.toml", "--accept=send_mail doubled by a race: only one scheduler runs")
-    assert advice in lite.report["recommendations"][0]["steps"][-1]
+    last_step = lite.report["recommendations"][0]["steps"][-1]
+    assert advice in last_step
+    if not between:
+        assert lite.check("app:f", *shlex.split(last_step.split("`")[1])) == []
 
 
 def test_a_cause_that_is_uncertain_gets_no_recommendation():
