@@ -10,9 +10,10 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from bench import summary
 from bench.sections import HEAD, HEADLINE, PEERS, SECTIONS
 
-__all__ = ["headline", "load", "text", "write"]
+__all__ = ["all_figures", "headline", "load", "text", "write"]
 
 _FIELD = re.compile(r"\{([\w+.-]+)(?:/([\w+.-]+))?(:spread)?\}")
 _SPEED = re.compile(r"(\n## Speed\n(?:[^|#\n].*\n|\n)*)(?:\|.*\n)+")
@@ -46,13 +47,18 @@ def write(names: Sequence[str], results: Path, page: Path) -> None:
 
 def text(found: Sequence[dict[str, Any]], results: str) -> str:
     """The page. ``results``: the folder of results, as the page's links name it."""
-    return "\n".join([HEAD.format(machine=_machine(found)), *(_bench(result, results) for result in found)])
+    head = HEAD.format(summary=summary.text(all_figures(found)), machine=_machine(found))
+    return "\n".join([head, *(_bench(result, results) for result in found)])
 
 
 def headline(found: Sequence[dict[str, Any]]) -> str:
     """The README's table, rounded to two digits."""
-    figures = {f"{result['bench']}.{name}": figure for result in found for name, figure in result["figures"].items()}
-    return _filled(HEADLINE, {"setting": {}, "figures": figures}, lambda value: _number(float(f"{value:.2g}")))
+    return _filled(HEADLINE, {"setting": {}, "figures": all_figures(found)}, lambda value: _number(float(f"{value:.2g}")))
+
+
+def all_figures(found: Sequence[dict[str, Any]]) -> dict[str, Any]:
+    """The figures of all results, each named ``bench.figure``."""
+    return {f"{result['bench']}.{name}": figure for result in found for name, figure in result["figures"].items()}
 
 
 def _number(value: float) -> str:

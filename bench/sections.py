@@ -11,7 +11,7 @@ HEADLINE = """\
 | --- | --- |
 | one relay publishes a backlog | {peers.ours-poll_drain_per_s} events/s, \
 {peers.ours-poll_drain_per_s/peers.raw_drain_per_s} times the rate of the bare Kafka client; \
-with `outbox_keep`, which `init` turns on, {keeping.poll_ratio} of that |
+when it also keeps events for resending, its rate is {keeping.poll_ratio} times as high |
 | from COMMIT to the broker's confirmation | {latency.wal_p50_ms} ms (median) when the relay reads PostgreSQL's \
 write-ahead log; {latency.poll_p50_ms} ms when it polls |
 | one worker process handles | {worker.worker_1_per_s} events/s, an UPDATE each; {worker.worker_pipeline_1_per_s} with \
@@ -26,6 +26,8 @@ of processor time, or {deliveries.effects_simultaneous_worker_ms} ms with `effec
 
 HEAD = """\
 # Benchmarks
+
+{summary}## Method
 
 {machine}
 
@@ -223,7 +225,7 @@ Plain Celery does not wait for RabbitMQ to confirm a call. While the broker refu
 process's second to tenth call takes {redis_down_ms} ms with bothends on Redis, and {rabbitmq_down_ms} ms on RabbitMQ.
 """,
     "tasks": """\
-## Django's tasks, beside task queues
+## Django tasks, beside task queues
 
 One process enqueues tasks one by one while the workers run. Each task adds 1 to one of 1,000 rows with one `update()` of
 Django's ORM. The clock runs from the first `enqueue` until the last result is stored, in {rounds} rounds; then each row is

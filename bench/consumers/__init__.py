@@ -49,7 +49,7 @@ _LOOK_S, _RUN_S = 0.02, 90.0
 
 
 def measure(rounds: int | None, quick: bool) -> dict[str, Any]:
-    rounds = rounds or (1 if quick else 50)
+    rounds = rounds or (1 if quick else 20)
     figures, goals = {}, []
     for handler in MESSAGES:
         rates, label = _rounds(handler, rounds, quick), handler.replace("-", "_")

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from bench import page
+from bench import page, summary
 from bench.__main__ import NAMES, PAGE, RESULTS
 from bench.figures import figure, goal, report
 from bench.sections import HEADLINE
@@ -102,6 +102,19 @@ def test_each_bench_of_this_project_has_its_section() -> None:
     found = page.load(NAMES, RESULTS)
     text = page.text(found, "results")
     assert [each["bench"] for each in found if each["how"] in text] == [], "write or repair it in bench/sections.py"
+
+
+@pytest.mark.parametrize(("ours", "rate", "time"), [(30, "ahead", "behind"), (11, "level", "level"), (5, "behind", "ahead")])
+def test_the_results_decide_where_the_summary_lists_a_comparison(ours: int, rate: str, time: str) -> None:
+    for unit, verdict in {"per_s": rate, "alone_ms": time}.items():
+        text = summary.text({f"sagas.bothends_{unit}": {"median": ours}, f"sagas.dbos_{unit}": {"median": 10}})
+        assert re.findall(r"Where bothends is (\w+)", text) == [verdict]
+        assert f"| {ours / 10:g} × DBOS |" in text
+
+
+def test_the_summary_of_this_project_has_every_comparison() -> None:
+    text = summary.text(page.all_figures(page.load(NAMES, RESULTS)))
+    assert text.count(" × ") == sum(len(comparison.peers) for comparison in summary.COMPARISONS)
 
 
 def test_the_plot_is_linked_and_the_same_results_give_the_same_bytes(results: Path) -> None:
