@@ -100,9 +100,9 @@ histories-features: $(STAMP) ## switch features on in pairs, and check the promi
 histories-postgresql: $(STAMP) ## pair each step of PostgreSQL with each other step, on real servers (hours); some: ARGS="--among STEP..."
 	PYTHONHASHSEED=0 $(BIN)/python -m tests.histories postgresql $(ARGS)
 
-docs: $(STAMP) ## build the site of README and docs in build/site; a broken link fails it
+docs: ## build the site of README and docs in build/site; a broken link fails it
 	@scripts/environment docs
-	$(BIN)/sphinx-build --quiet --fresh-env --fail-on-warning --keep-going -c docs . build/site
+	.venv-docs/bin/sphinx-build --quiet --fresh-env --fail-on-warning --keep-going -c docs . build/site
 	echo "docs: open build/site/index.html"
 
 pictures: $(STAMP) ## take the pictures of the dashboard from the demo, in Chromium

@@ -23,7 +23,6 @@ CHECKS = {
 
 @pytest.mark.parametrize("file", CHECKS)
 def test_a_file_to_deploy_with_is_as_it_should_be(file: str, tmp_path: Path) -> None:
-    subprocess.run([ROOT / "scripts/environment", "docs"], check=True)
     text = FILES[file].replace("/srv/shop/.venv/bin", str(BIN))  # systemd asks whether the program exists
     (tmp_path / file.replace("@", "@relay")).write_text(text, "utf-8")
     done = subprocess.run(CHECKS[file], cwd=tmp_path, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
