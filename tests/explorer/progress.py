@@ -4,4 +4,4 @@ import re
 
 
 def without_progress(output):
-    return re.sub(r"^checking \S+: (run \d|prepares the first run|most of the time).*\n", "", output, flags=re.MULTILINE)
+    return re.sub(r"^checking \S+: (run \d|preparing the first run|most of the time).*\n", "", output, flags=re.MULTILINE)

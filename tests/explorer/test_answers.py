@@ -126,8 +126,8 @@ def test_stripe_s_sdk_gets_a_verdict_with_its_telemetry_on(lite, port, monkeypat
     """
     lite.write("billing.py", code)
     assert lite.check("billing:charge") == ["call_with_new_key"]
-    assert "their answers have made-up values for email; --answer gives real ones" in lite.report["notes"]
+    assert "their answers have made-up values for email; set real values with --answer" in lite.report["notes"]
     lite.write("billing.py", code, {"key=None": "key='charge-1'"})
     assert lite.check("billing:charge") == []
-    assert not any("scratch folder" in note for note in lite.report["notes"])
+    assert not any("temporary folder" in note for note in lite.report["notes"])
     assert not (lite.path / "settings").exists()

@@ -345,7 +345,7 @@ def test_options_that_cannot_work_are_refused(file):
         check([LOG], accept=ALL)
     with pytest.raises(ConfigError, match="there is no baseline"):
         check([LOG], baseline=file)
-    with pytest.raises(ConfigError, match="is for a function"):
+    with pytest.raises(ConfigError, match="only applies to a function"):
         explore(Service("shop"), repeat_is_new=True)
     assert "no harm begins with 'delivery'" in str(check([LOG], baseline=file, accept=["delivery: one row for each attempt"]))
 

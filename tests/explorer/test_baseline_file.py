@@ -71,17 +71,17 @@ def test_an_empty_file_accepts_nothing(path, text):
 @pytest.mark.parametrize(
     ("old", "new", "said"),
     [
-        ('reason = "a second', 'raeson = "a second', ":15: an entry has no key 'raeson'; use one of code, harms"),
-        ("a second receipt does no harm", "TODO", ":15: this entry has no reason; say"),
+        ('reason = "a second', 'raeson = "a second', ":15: 'raeson' is not a valid key in an entry; use one of code, harms"),
+        ("a second receipt does no harm", "TODO", ":15: this entry has no reason; explain"),
         ('reason = "a second receipt does no harm"', "", ":13: this entry has no reason"),
         ('code = "shop:pay"', "", ":13: this entry names no code"),
         ('code = "shop:pay"', "code = 7", ":14: code is not text"),
-        ('code = "shop:pay"', "code = shop:pay", ":14: this is not TOML"),
+        ('code = "shop:pay"', "code = shop:pay", ":14: this is not valid TOML"),
         ("deliveries doubled", "deliveries dubbled", ":8: 'deliveries dubbled by a repeat' is not a harm; copy"),
         ("deliveries doubled", "the invariant broken", ":8: a broken invariant cannot be accepted"),
         ("harms = ['call", "harms = 7 # ['call", ":16: this entry has no list of harms"),
         ("# The shop.\n[[accepted]]", "\n[[acepted]]", ":13: 'acepted' is unknown here; begin each"),
-        ("# The shop.", "<<<<<<< HEAD\n=======\n>>>>>>> theirs", ":12: a merge conflict is open; keep"),
+        ("# The shop.", "<<<<<<< HEAD\n=======\n>>>>>>> theirs", ":12: the file has an unresolved merge conflict; keep"),
         (TEXT, '\n[accepted]\ncode = "a:b"', ":2: this is not a list of entries"),
     ],
 )

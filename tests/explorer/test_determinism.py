@@ -86,7 +86,7 @@ def test_two_explorations_at_once_are_refused() -> None:
         explore(marks.PLANTS[0].make(True), [ONE], start=marks.start)
 
     report = explore(service, [ONE])
-    assert report.notes == ("undisturbed, 'planted.paid' ends as a dead letter of 'nested.once': 'handler_error'",)
+    assert report.notes == ("without faults, 'planted.paid' ends as a dead letter of 'nested.once': 'handler_error'",)
 
 
 class Clockwork:
@@ -153,7 +153,7 @@ def test_what_does_not_repeat_is_said() -> None:
             ctx.connection.execute("select 1")
 
     report = replay(NO_FAULT, service, [ONE])
-    assert "do not pass the same boundaries" in report.notes[0]
+    assert "reached different fault points" in report.notes[0]
     assert explore(marks.PLANTS[1].make(False), [ONE], start=marks.start).notes == ()
 
 

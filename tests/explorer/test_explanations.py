@@ -47,7 +47,9 @@ def test_a_long_story_keeps_its_fault_and_its_harm_and_an_option_prints_all(lite
     short = story_in(printed(lite, "--budget=25"))
     assert len(short) <= 15 < 50 < len(whole) == len(story_in(printed(lite, "--budget=25", "--full-story")))
     assert [sum(text in line for line in short) for text in ("✗", "calls outside.put_state", "--full-story")] == [1, 2, 1]
-    assert "25 of 29 boundaries change unsent; if it is an index, a cache or a log, add --ignore unsent" in lite.report["notes"]
+    assert (
+        "25 of 29 fault points change unsent; if it is an index, a cache or a log, add --ignore unsent" in lite.report["notes"]
+    )
 
 
 def test_a_folder_with_most_boundaries_gets_a_hint_that_works(lite):
@@ -79,7 +81,7 @@ def test_a_folder_with_most_boundaries_gets_a_hint_that_works(lite):
 )
 def test_an_error_is_swallowed_only_if_the_answer_is_the_usual_one(lite, on_error, answer, causes):
     assert causes_of(lite, FORM.replace("ON_ERROR", on_error).replace("ANSWER", answer), "--call=POST /join") == causes
-    assert any("taken for a refusal" in note for note in lite.report["notes"]) == (not causes)
+    assert any("treated as a refusal" in note for note in lite.report["notes"]) == (not causes)
 
 
 def test_a_refusal_shows_the_text_of_its_page(lite):
@@ -110,7 +112,7 @@ def test_a_logged_error_has_its_place_and_no_placeholder(lite):
             sql("update orders set paid = true")
     """
     causes_of(lite, code, "--budget=3")
-    assert "undisturbed, the code logs an error: ‹str›: 7% of ‹int› at app.py:20" in lite.report["notes"]
+    assert "without faults, the code logs an error: ‹str›: 7% of ‹int› at app.py:20" in lite.report["notes"]
 
 
 def test_the_columns_of_a_row_are_one_harm_which_old_and_new_baselines_accept(lite):

@@ -310,7 +310,7 @@ def test_an_invariant_reads_the_files_of_its_run(home):
 
     report = explore(write_and_mark, [()], invariant=is_there)
     assert report.ok, str(report)
-    assert "changes of files go to a scratch folder: a.png" in report.notes
+    assert "file changes are redirected to a temporary folder: a.png" in report.notes
 
 
 def library(name):
@@ -334,8 +334,8 @@ def library(name):
 def test_a_cache_or_what_a_library_keeps_for_itself_is_no_step_and_no_difference(keep, folder, found, home):
     report = handled(lambda: (os.makedirs(folder, exist_ok=True), keep(f"{folder}/own")))
     assert causes(report) == found
-    assert any("scratch folder" in note for note in report.notes) == bool(found)
-    assert any(note.endswith(f"not compared: those in {folder}") for note in report.notes) != bool(found)
+    assert any("temporary folder" in note for note in report.notes) == bool(found)
+    assert any(note.endswith(f"are not compared: {folder}") for note in report.notes) != bool(found)
 
 
 def test_a_folder_that_an_import_has_made_is_there_in_later_runs(home, tmp_path, monkeypatch):

@@ -334,7 +334,7 @@ def test_an_answer_of_ones_own(lite):
     ("arguments", "said"),
     [
         (["tasks:charge"], "has no Service or function named 'charge' do: it has charge_order, send_receipt, sweep"),
-        (["tasks:charge_order", "--call", "A-7"], "put text in quotes"),
+        (["tasks:charge_order", "--call", "A-7"], "put each string in its own quotes"),
         (["tasks:charge_order", "--call", "POST /pay"], "a request needs an application"),
         (["tasks:charge_order", "--answer", "paid"], "write a URL"),
         (["tasks:charge_order", "--database", "sqlite://"], "leave out --case and --database"),

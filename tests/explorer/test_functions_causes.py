@@ -97,7 +97,7 @@ def test_a_commit_on_another_connection_ends_no_transaction(server):
 
 def test_a_call_that_changes_nothing_is_named(lite):
     assert causes_of(lite, f"def f(n):\n    if n == 1: {CLAIM}", "--call=1", "--call=2") == []
-    assert "undisturbed, call #2 changes nothing, so little is tried with it" in lite.report["notes"]
+    assert "without faults, call #2 changes nothing, so it has few fault points to try" in lite.report["notes"]
 
 
 def test_a_signed_request_is_still_valid_after_a_crash(server):

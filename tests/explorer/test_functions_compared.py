@@ -73,7 +73,7 @@ def test_two_requests_must_not_both_get_the_one_seat(lite, condition, causes):
         )
         == causes
     ), lite.report
-    assert says(lite, "notes", "undisturbed, request #2 is refused: status 409")
+    assert says(lite, "notes", "without faults, request #2 is refused: status 409")
 
 
 def test_a_module_that_is_imported_late_forgets_too(lite):
@@ -146,8 +146,8 @@ def test_a_clean_report_names_what_it_could_not_judge(lite):
     )
     assert says(lite, "not_tried", "the values of orders.cents, which differ from run to run")
     assert says(lite, "not_tried", "races between transactions, which SQLite runs one at a time")
-    assert says(lite, "notes", "undisturbed, the code logs an error: not charged (KeyError)")
-    assert says(lite, "notes", "Celery would leave that to a person")
+    assert says(lite, "notes", "without faults, the code logs an error: not charged (KeyError)")
+    assert says(lite, "notes", "Celery would not retry it automatically")
 
 
 def test_a_lock_of_one_process_is_named(lite):
@@ -163,7 +163,7 @@ def test_a_lock_of_one_process_is_named(lite):
         )
         == []
     )
-    assert says(lite, "not_tried", "a lock outside of the database")
+    assert says(lite, "not_tried", "a lock outside the database")
 
 
 def test_what_may_differ_can_be_ignored(lite):

@@ -140,7 +140,7 @@ def test_a_follow_up_may_come_before_the_commit(lite):
         ("later.apply_async([urls], countdown=600, expires=60)", "expires before it is due"),
         ("import datetime as d; later.apply_async([urls], countdown=30, expires=d.datetime.now(d.UTC))", "expires before"),
         ("later.apply_async([urls], link=other.s())", "part of a chain"),
-        ("app.send_task('billing.later')", "its body is elsewhere"),
+        ("app.send_task('billing.later')", "its code is not available to the check"),
     ],
 )
 def test_a_follow_up_gets_what_its_queue_would_deliver(lite, queuing, obstacle):

@@ -126,7 +126,7 @@ def test_text_without_quotes_is_no_expression(text, monkeypatch):
     )  # other tests' modules lend names
     module = ModuleType("app")
     module.email = email
-    with pytest.raises(ConfigError, match="put text in quotes"):
+    with pytest.raises(ConfigError, match="put each string in its own quotes"):
         parsed(text, None, module)
 
 

@@ -67,7 +67,7 @@ def test_a_call_that_fails_halfway_without_a_fault_is_noted(lite):
     """
     lite.write("app.py", code)
     lite.check("app:f")
-    note = "undisturbed, call #1 raises KeyError: 'title'; it is made again, and what that attempt skips is not checked"
+    note = "without faults, call #1 raises KeyError: 'title'; the call is retried, and what the retry skips is not checked"
     assert note in lite.report["notes"]
 
 
@@ -151,7 +151,7 @@ def test_a_first_run_that_is_refused_leaves_no_steps_of_a_first_use_in_the_refer
     first_use = "    if not hasattr(time, 'is_warm'): time.is_warm = sql('select 1 from unsent')\n    if not sql("
     lite.write("app.py", SIGNED, {"    if not sql(": first_use})
     lite.check("app:hook")
-    assert [note for note in lite.report["notes"] if "same boundaries" in note] == []
+    assert [note for note in lite.report["notes"] if "different fault points" in note] == []
 
 
 def test_the_harms_of_a_swallowed_error_stand_with_the_finding_about_that_call(lite):

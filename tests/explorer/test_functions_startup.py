@@ -34,7 +34,10 @@ APP = """
 def test_a_program_at_the_start_is_left_out_and_named(lite):
     lite.write("main.py", APP)
     assert lite.check("main:app", "--call", "POST /clear") == []
-    assert "the application runs touch when it starts, which the check takes to succeed without output" in lite.report["notes"]
+    assert (
+        "the application runs touch when it starts, and the check assumes that this program succeeds without output"
+        in lite.report["notes"]
+    )
     assert not (lite.path / "migrated").exists()
 
 

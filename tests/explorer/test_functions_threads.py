@@ -161,7 +161,7 @@ COROUTINES = {
 @pytest.mark.parametrize("name", RIGHT)
 def test_right_code_with_threads_has_no_finding(lite, name):
     assert causes_of(lite, f"{WORK}def f():{RIGHT[name]}") == [], lite.report
-    assert not [note for note in lite.report["notes"] if "same boundaries" in note]
+    assert not [note for note in lite.report["notes"] if "different fault points" in note]
 
 
 @pytest.mark.parametrize("name", WRONG)

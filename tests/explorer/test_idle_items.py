@@ -24,5 +24,5 @@ def test_a_job_run_is_refused_with_what_to_return(shop):
 
 def test_an_event_without_a_handler_is_named(shop):
     assert replay(NO_FAULT, shop, [ONE, Cancelled("1")], budget=3).notes == (
-        "no handler gets planted.cancelled of the case, so nothing is checked for that",
+        "no handler gets planted.cancelled from the case, so nothing is checked for those events",
     )

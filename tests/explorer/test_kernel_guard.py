@@ -249,7 +249,9 @@ def test_logs_temporary_files_and_reports_are_written(lite):
     )
     assert lite.check("app:f", "--junit", "check.xml", "--html", "check.html") == [], lite.report
     assert (lite.report["guard"], lite.report["guard_reason"]) == ("kernel", "")
-    assert all("guard: the kernel" in (lite.path / name).read_text() for name in ("check.xml", "check.html"))
+    assert all(
+        "sandbox: in use, enforced by the kernel" in (lite.path / name).read_text() for name in ("check.xml", "check.html")
+    )
     assert "ran" in (lite.path / "app.log").read_text()
     assert list(lite.path.glob("__pycache__/later.*.pyc"))
 
@@ -266,7 +268,11 @@ def test_a_debugger_works(lite):
     lite.write("app.py", C + code)
     command = [sys.executable, "-B", "-m", "bothends", "check", "app:f", "--budget", "3"]
     done = subprocess.run(command, cwd=lite.path, input="p answer + 1\nc\n" * 20, capture_output=True, text=True)
-    assert (done.returncode, "43" in done.stderr, "guard: the kernel" in done.stdout) == (0, True, True), done
+    assert (done.returncode, "43" in done.stderr, "sandbox: in use, enforced by the kernel" in done.stdout) == (
+        0,
+        True,
+        True,
+    ), done
 
 
 def test_a_statement_can_be_cancelled_on_the_scratch_database(server):
@@ -399,7 +405,7 @@ def test_without_the_kernel_known_clients_are_refused_and_the_report_says_why(li
     )
     assert (lite.check("app:f", "--html", "check.html"), web.calls) == (["real_call"], [])
     assert (lite.report["guard"], reason in lite.report["guard_reason"]) == ("python", True)
-    assert all(part in (lite.path / "check.html").read_text() for part in ("guard: Python only", reason))
+    assert all(part in (lite.path / "check.html").read_text() for part in ("sandbox: Python only", reason))
 
 
 def has_ended(process):
@@ -427,4 +433,4 @@ def test_a_check_whose_supervisor_is_killed_sends_nothing_and_fails(lite, tcp):
         until(lambda: has_ended(supervisor))
         said = process.communicate(timeout=HANG_S)[1]
     assert (process.returncode != 0, tcp.was_reached()) == (True, False)
-    assert "supervisor of the kernel's guard was killed" in " ".join(said.split())
+    assert "supervisor of the kernel sandbox was killed" in " ".join(said.split())

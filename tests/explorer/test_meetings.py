@@ -84,7 +84,7 @@ def test_what_was_read_is_out_of_date(take: Take, postgresql_url: str) -> None:
     (finding,) = report.findings
     assert finding.where is not None
     assert finding.where.function == take.__name__
-    assert "a second one begins" in str(report)
+    assert "a concurrent run begins" in str(report)
     second = [line.text for line in finding.story if line.actor == "meeting.stock (2nd)"]
     assert second[0] == "gets planted.paid #2"
     assert "COMMIT" in second

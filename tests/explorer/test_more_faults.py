@@ -209,5 +209,5 @@ def test_no_findings_says_what_was_not_tried():
     assert str(report).splitlines()[-2] == (
         "  not tried: handlers that got no message (planted.cancelled at shop.stock); jobs that the case does not return "
         "(shop.close); races between transactions, which SQLite runs one at a time (use --database with PostgreSQL); two "
-        "faults in one run (--depth 2); whether the undisturbed result is right (invariant=); other data"
+        "faults in one run (--depth 2); whether the result without faults is right (invariant=); other data"
     )

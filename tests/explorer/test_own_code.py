@@ -298,6 +298,6 @@ def test_a_database_that_is_open_already_is_refused(check: Check, tmp_path: Path
 
 
 def test_a_consumer_made_at_import_is_refused(check: Check) -> None:
-    with pytest.raises(ConfigError, match="make it in main"):
+    with pytest.raises(ConfigError, match="create it in main"):
         check({"# more": "early = Consumer({'group.id': 'g', 'log_level': 0})"})
     sys.modules["own_payments"].early.close()

@@ -175,7 +175,9 @@ def test_a_psycopg_that_cannot_be_watched_is_named_before_a_handler_runs(
     def book(paid: Paid, ctx: DB) -> None:
         raise AssertionError("a handler ran")
 
-    with pytest.raises(ConfigError, match=rf"cannot watch psycopg {re.escape(psycopg.__version__)}, .* install one of these"):
+    with pytest.raises(
+        ConfigError, match=rf"does not support psycopg {re.escape(psycopg.__version__)}, .* install one of these"
+    ):
         explore(service, [Paid("1", 1)])
 
 

@@ -81,7 +81,7 @@ def test_the_programs_of_a_first_week_have_no_finding(project: Path) -> None:
     told = json.loads(done.stdout)
     assert [len(case["findings"]) for case in told["cases"]] == [0, 0]
     assert told["cases"][1]["notes"] == [
-        "undisturbed, 'order.created' ends as a dead letter of 'inventory.stock': 'out_of_stock'"
+        "without faults, 'order.created' ends as a dead letter of 'inventory.stock': 'out_of_stock'"
     ]
 
 
@@ -92,5 +92,5 @@ def test_the_gateway_called_without_once_is_found(project: Path) -> None:
     program.write_text(text.replace(once, "    from uuid import uuid4\n    receipt = await call(str(uuid4()))\n"))
     done = check(project, "--case", "an_order_and_its_cancellation", "--budget", "40")
     assert done.returncode == 1, done.stdout + done.stderr
-    assert "payments.charge: an outside call gets another idempotency key on each run" in done.stdout
+    assert "payments.charge: an external call gets a new idempotency key on each attempt" in done.stdout
     assert "at payments.py:" in done.stdout

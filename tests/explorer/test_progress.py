@@ -43,7 +43,7 @@ def test_a_terminal_has_one_line_which_is_gone_in_the_end(monkeypatch):
     for second in (1, 1.1, 2):
         shown.show(second)
     shown.clear()
-    line = r"checking pay\x1b[2J: prepares the first run"
+    line = r"checking pay\x1b[2J: preparing the first run"
     assert stream.getvalue().split("\r\x1b[K") == ["", f"{line}, 1 s", f"{line}, 2 s", ""]
 
 
@@ -89,6 +89,6 @@ def test_the_slow_line_of_a_real_check_is_named_and_the_story_stays():
 
     with mock.patch.multiple(progress, QUIET_S=0.001, TICK_S=0.001), shown_on(stream := Stream(), "shop"):
         watched = told()
-    assert f"test_progress.py:{take.__code__.co_firstlineno + 2}, in each run again" in stream.getvalue()
+    assert f"test_progress.py:{take.__code__.co_firstlineno + 2}, which every run repeats" in stream.getvalue()
     assert watched == told()
     assert "bothends-progress" not in [thread.name for thread in threading.enumerate()]

@@ -70,7 +70,7 @@ def test_a_script_may_print_bytes_and_exit_and_its_clean_up_spares_the_real_file
     )
     assert lite.check("script:main", "--budget", "5") == []
     assert (lite.path / "orders.csv").exists()
-    assert "what the code gives to atexit.register does not run, and is not checked" in lite.report["notes"]
+    assert "functions passed to atexit.register do not run, and are not checked" in lite.report["notes"]
 
 
 def test_the_working_directory_that_a_late_import_sets_lasts_like_its_module(lite):

@@ -229,7 +229,7 @@ def test_librdkafka_which_connects_in_c_is_refused_and_found(
         own = confluent_kafka.Producer({"bootstrap.servers": nowhere}) if producer is None else producer  # here
         own.produce("shop.mails", b"paid")  # here
 
-    the_one(explored(action), FindingCause.REAL_CALL, "a Kafka client")
+    the_one(explored(action), FindingCause.REAL_CALL, "own Kafka client")
     assert made is None or made.produced == 0
 
 

@@ -75,7 +75,7 @@ def f():
 """
     assert check(lite, code) == ["other_transaction"]
     transaction, task = lite.report["recommendations"][0]["steps"]
-    assert "today it commits 2 times" in transaction
+    assert "the code currently commits 2 times" in transaction
     assert task.startswith("call outside.delay (app.py:26) after the commit, also where a retry")
 
 
@@ -116,4 +116,4 @@ def test_a_cause_that_is_uncertain_gets_no_recommendation():
     report = Report("case", 1, 1, 1, tuple(Finding(cause, "shop", (), None, (), ()) for cause in causes), 1, 0, True)
     assert report.recommendations == (("shop", (2,), (FindingCause.RACE.remedy,)),)
     assert "no recommendation for finding 1: the cause is uncertain" in str(report)
-    assert "no recommendation for finding 3: apply the one above first" in str(report)
+    assert "no recommendation for finding 3: apply the recommendation above first" in str(report)

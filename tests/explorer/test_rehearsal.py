@@ -85,7 +85,7 @@ def after_an_error():
 
 @pytest.mark.parametrize("given", [(page,), (after_an_error,), (shop(page), [Paid()])])
 def test(survives_every_crash, given):
-    with pytest.raises(pytest.fail.Exception, match="(?s)could not check.*a call to {tcp.place}.*guard: the kernel"):
+    with pytest.raises(pytest.fail.Exception, match="(?s)could not check.*a call to {tcp.place}.*enforced by the kernel"):
         survives_every_crash(*given)
     assert not ran
 
@@ -118,7 +118,7 @@ post(connected(socket.AF_INET, inet({tcp.port})))
 """
     lite.write("app.py", C)
     lite.write("script.py", C + script)
-    assert ("guard: the kernel" in lite.run("script").stdout, tcp.was_reached()) == (True, True)
+    assert ("sandbox: in use, enforced by the kernel" in lite.run("script").stdout, tcp.was_reached()) == (True, True)
 
 
 def test_one_option_switches_the_rehearsal_either_way(lite, tcp):  # noqa: F811
@@ -133,7 +133,7 @@ def page():
 def test(survives_every_crash):
     assert explore(page, rehearse=True).unchecked
     for report in (survives_every_crash(page), explore(page, budget=3)):
-        assert (report.guard, report.guard_reason) == ("python", "rehearse=True adds the kernel's guard")
+        assert (report.guard, report.guard_reason) == ("python", "rehearse=True enables the kernel sandbox")
 """,
     )
     assert tcp.next_data() == b"x"
@@ -175,8 +175,8 @@ def test_a_case(survives_every_crash, tmp_path):
     ("in_the_child", "reason"),
     [
         ("threading.Event().wait()", "waited for a thread"),
-        ("os.kill(os.getpid(), 9)", "has crashed"),
-        ("raise OSError", "another course"),
+        ("os.kill(os.getpid(), 9)", "kernel sandbox crashed"),
+        ("raise OSError", "behaved differently"),
     ],
     ids=["hangs", "crashes", "fails"],
 )
@@ -195,7 +195,7 @@ def test(survives_every_crash):
     assert (report.guard, {reason!r} in report.guard_reason) == ("python", True), report.guard_reason
 """,
     )
-    assert re.search(f"guard: Python only in test_shop.py::test: .*{reason}", said), said
+    assert re.search(f"sandbox: Python only in test_shop.py::test: .*{reason}", said), said
 
 
 def test_a_process_with_a_channel_of_grpc_can_rehearse(lite):

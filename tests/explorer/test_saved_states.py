@@ -160,7 +160,7 @@ def test_which_statements_write(text: str, answer: bool) -> None:
 def test_statements_in_a_story() -> None:
     assert describe_statement("insert into bothends_inbox (a) values (1)", users=False) == "writes the inbox row"
     assert describe_statement("select  1\n from   t", users=True) == "select 1 from t"
-    assert describe_statement("vacuum", users=False) == "keeps its books"
+    assert describe_statement("vacuum", users=False) == "updates internal tables"
     assert len(describe_statement("select " + "a, " * 100 + "1", users=True)) == 100
 
 
@@ -257,5 +257,5 @@ def test_a_handler_that_never_succeeds_ends_as_a_note() -> None:
         raise Transient("never")
 
     report = explore(service, [ONE], start=start)
-    assert report.notes == ("undisturbed, 'planted.paid' ends as a dead letter of 'hopeless.stock': 'transient'",)
+    assert report.notes == ("without faults, 'planted.paid' ends as a dead letter of 'hopeless.stock': 'transient'",)
     assert report.ok, str(report)

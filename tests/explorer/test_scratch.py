@@ -273,7 +273,7 @@ def test_asyncpg_is_refused_and_psycopg_named(postgresql_url: str) -> None:
     async def go(paid: Paid) -> None:
         await asyncpg.connect(postgresql_url)
 
-    assert "not what asyncpg says" in told_by(service, postgresql_url)
+    assert "but not asyncpg" in told_by(service, postgresql_url)
 
 
 # URLs and time
@@ -313,5 +313,5 @@ def test_what_a_statement_asks_of_time(said: str, lent_as: str) -> None:
 
 
 def test_a_server_that_only_reads_is_named(own: str) -> None:
-    with pytest.raises(StoreUnavailable, match=r"read-only transaction; .* takes writes"):
+    with pytest.raises(StoreUnavailable, match=r"read-only transaction; .* accepts writes"):
         ScratchDbManager(f"{own}?options=-cdefault_transaction_read_only%3Don", uuid.uuid4().hex[:16])

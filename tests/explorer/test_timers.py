@@ -105,7 +105,7 @@ def test_timers_that_always_set_themselves_again_end_alike_whatever_time_a_crash
     monkeypatch.setattr(timers, "GENERATIONS_MAX", 2)
     report = replay(CRASH_AFTER_COMMIT, polling({"a": 3, "b": 7}), [Made("a"), Made("b")], start=start)
     assert report.ok, str(report)
-    assert "timers in a row of which each sets the next" in " ".join(str(report).split())
+    assert "timers in a row, each set by the previous timer" in " ".join(str(report).split())
 
 
 def test_many_timers_at_different_times_are_no_runaway(database, monkeypatch):

@@ -106,7 +106,7 @@ def test_findings_of_other_runs_are_kept_and_decide_the_exit_status():
     assert [one.tag for one in ElementTree.fromstring(as_junit("shop", [report]))[0]] == ["failure", "error"]
 
 
-@pytest.mark.parametrize(("delay", "said"), [(timedelta(minutes=5), "with delay="), (None, "answer each other")], ids=str)
+@pytest.mark.parametrize(("delay", "said"), [(timedelta(minutes=5), "with delay="), (None, "trigger each other")], ids=str)
 def test_an_endless_chain_says_what_it_is_made_of(delay, said, monkeypatch):
     def again(paid, ctx):
         ctx.emit(paid, delay=delay)

@@ -357,7 +357,7 @@ def test_a_service_is_known_by_its_name_too(tmp_path: Path) -> None:
             assert session.scalar(text("select count(*) from bothends_outbox")) == 0
         with pytest.raises(ConfigError, match=r"no service 'mail', only orders, billing"):
             h.session("mail")
-        with pytest.raises(TypeError, match=r"give the Service, or its name"):
+        with pytest.raises(TypeError, match=r"pass the Service or its name"):
             h.session(orders.consumer("stock"))  # type: ignore[arg-type]
 
 

@@ -271,7 +271,7 @@ def test_a_cause_that_is_none_of_the_events_is_refused() -> None:
 def test_envelopes_are_one_for_each_event() -> None:
     own = [Message(id="m-1", source="s", type="t")]
     assert batch_context(events=[1], messages=own).messages == own
-    with pytest.raises(ValueError, match="2 events have 1 messages"):
+    with pytest.raises(ValueError, match="2 events but 1 messages"):
         batch_context(events=[1, 2], messages=own)
 
 

@@ -1,4 +1,4 @@
-"""The crash explorer: runs a user's handlers with a crash, a duplicate or a lost acknowledgement at every boundary."""
+"""The crash explorer: runs a user's handlers with a crash, a duplicate or a lost acknowledgement at each fault point."""
 
 from __future__ import annotations
 

@@ -46,7 +46,7 @@ def case(
 ) -> Any:
     """Marks the function ``fn`` as a case for ``bothends check``. The function itself is not changed.
 
-    The function gets a session, in which it creates the start state, and returns the events of one story, in order of
+    The function gets a session, in which it creates the start state, and returns the events to check, in order of
     publication. The session is a SQLAlchemy session if a service has a ``session_factory`` (an ``AsyncSession`` for an
     ``async def`` function), else the driver's connection. ``invariant`` gets such a session on the final state of every
     run; it reports a violation by returning False or raising AssertionError.
@@ -63,7 +63,7 @@ def case(
 
 def _mark(fn: Any, invariant: Callable[[Any], object] | None, calls: Any, loop: Any) -> Any:
     if not callable(fn):
-        raise ConfigError(f"@case stands above a function that returns events, not {fn!r}")
+        raise ConfigError(f"@case must decorate a function that returns events, not {fn!r}")
     name = getattr(fn, "__name__", type(fn).__name__)
     setattr(fn, CASE_MARK, CheckCase(name, fn, invariant, getattr(fn, "__module__", ""), calls, loop))
     return fn

@@ -69,7 +69,7 @@ class CheckTargetResolver:
         if within is not None:
             context, home = self._context(within)
             homes.append(home.__name__)
-        with explaining("importing what --call names"):
+        with explaining("importing the modules named in --call"):
             samples = [_words(text) if is_command(named.code) else parsed(text, user, module) for text in calls]
         with explaining("importing the views"):
             caller = caller_of(named.code, samples)
@@ -81,7 +81,7 @@ class CheckTargetResolver:
         """Resolves the name given to ``--then``, and returns that function wrapped to run in the same context as the checked
         calls."""
         if (named := self.code(name)) is None:
-            raise ConfigError(f"--then {name} is no function; write module:function")
+            raise ConfigError(f"--then {name} is not a function; write module:function")
         return caller.in_context(plain_function(named.code))
 
     def _context(self, name: str) -> tuple[CheckerFunctionCaller, ModuleType]:
@@ -91,7 +91,7 @@ class CheckTargetResolver:
         The last call in the name is repeated for each attempt, and its arguments are parsed like those of ``--call``.
         """
         place, _, attribute = name.partition(":")
-        wrong = f"--within {name} is no function; write module:function, as in 'main:app.app_context()'"
+        wrong = f"--within {name} is not a function; write module:function, as in 'main:app.app_context()'"
         if not attribute:
             raise ConfigError(wrong)
         module = module_named(place, f"--within {name!r}")
@@ -115,7 +115,7 @@ class CheckTargetResolver:
         if not has_requests or is_view(factory := self._value(call.func, module)):
             raise ConfigError(
                 f"{ast.unparse(call)} would really run, outside the check; name {ast.unparse(call.func)} without parentheses, "
-                f"and give any arguments with --call. If it makes an application, give a request: --call 'POST /pay'"
+                "and give any arguments with --call. If it creates an application, give a request: --call 'POST /pay'"
             )
         return self._call_factory(factory, call, module)
 
@@ -126,7 +126,10 @@ class CheckTargetResolver:
             with explaining(text):
                 self._made[module, text] = factory(*arguments.positional, **arguments.named)
         if is_model(type(self._made[module, text])):
-            raise ConfigError(f"{text} is a row, which each attempt must read anew from the check's copy; {_AS_ARGUMENT}")
+            raise ConfigError(
+                f"{text} is a database row, which each attempt must load again from the check's copy of the database; "
+                f"{_AS_ARGUMENT}"
+            )
         return self._made[module, text]
 
     def _value(self, node: ast.expr, module: ModuleType) -> Any:
@@ -136,7 +139,9 @@ class CheckTargetResolver:
                 raise ConfigError(f"{text} would really run, outside the check; {_AS_ARGUMENT}")
             return self._call_factory(factory, node, module)
         if not isinstance(node, ast.Attribute | ast.Name):
-            raise ConfigError(f"{text} is no name; write module:function, module:Class.method or 'module:create_app()'")
+            raise ConfigError(
+                f"{text} is not a valid name; write module:function, module:Class.method or 'module:create_app()'"
+            )
         owner = self._value(node.value, module) if isinstance(node, ast.Attribute) else module
         name = node.attr if isinstance(node, ast.Attribute) else node.id
         if (value := getattr(owner, name, None)) is None:
@@ -150,7 +155,9 @@ def _tree(name: str) -> ast.expr:
     try:
         return ast.parse(name.partition(":")[2].strip(), mode="eval").body
     except (SyntaxError, ValueError, RecursionError, MemoryError) as error:
-        raise ConfigError(f"{name} is no name; write module:function, module:Class.method or 'module:create_app()'") from error
+        raise ConfigError(
+            f"{name} is not a valid name; write module:function, module:Class.method or 'module:create_app()'"
+        ) from error
 
 
 def _literals(call: ast.Call) -> SampleCallArguments:
@@ -158,7 +165,7 @@ def _literals(call: ast.Call) -> SampleCallArguments:
         named = {str(keyword.arg): ast.literal_eval(keyword.value) for keyword in call.keywords}
         return SampleCallArguments(tuple(map(ast.literal_eval, call.args)), named)
     except (TypeError, ValueError) as error:
-        wrong = f"the arguments of {ast.unparse(call)} are no literals"
+        wrong = f"the arguments of {ast.unparse(call)} are not literals"
         raise ConfigError(f"{wrong}; put text in quotes, or {_AS_ARGUMENT}") from error
 
 
@@ -166,7 +173,9 @@ def _words(text: str) -> SampleCallArguments:
     try:
         return SampleCallArguments(tuple(shlex.split(text)))
     except ValueError as error:
-        raise ConfigError(f"--call {text!r} is no command line ({error}); write it as after the command's name") from error
+        raise ConfigError(
+            f"--call {text!r} is not a valid command line ({error}); write the arguments as you would after the command's name"
+        ) from error
 
 
 def _management_command(name: str) -> CheckTarget:
@@ -208,10 +217,10 @@ def cases_of(app: str, services: Sequence[Service]) -> list[CheckCase]:
     framework = framework_of(services)
     cases = cases_in(modules + (framework.modules() if framework else []))
     if not cases and not any(consumer.saga for service in services for consumer in service.consumers.values()):
-        where = "cases.py of an installed app" if framework else f"{name} or in a module of its include"
+        where = "cases.py of an installed app" if framework else f"{name} or in a module listed in its include="
         raise ConfigError(
-            f"{app} has no case to check; write a function that is given a session for the start state and returns the "
-            f"events, under @bothends.explorer.case, in {where}"
+            f"{app} has no case to check; write a function that takes a session, creates the start state and returns the "
+            f"events, decorate it with @bothends.explorer.case, and put it in {where}"
         )
     return cases
 

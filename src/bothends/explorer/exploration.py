@@ -79,34 +79,38 @@ def explore(
     columns and calls that may differ, such as ``orders.attempts`` or ``POST search.example/query``.
 
     ``calls`` is a function that no worker runs, such as a task or a route. It is called with each of ``events``, which can
-    then be any values, and again if it raises an error. ``loop`` is a function that makes a ``Consumer`` of confluent-kafka and
+    then be any values, and again if it raises an error. ``loop`` is a function that creates a confluent-kafka ``Consumer`` and
     polls it. It reads declared events from their topics, and other values (bytes, text, JSON) from its first topic. Both may be
     ``async def``. Their connections to the service's database lead to a scratch database.
 
-    ``repeat_is_new`` says that each call of a function is a new request, which may take effect again, but only as a whole.
-    ``baseline`` is a file of accepted harms, which are no findings. ``accept`` adds harms to it, each as ``"HARM: REASON"``,
-    and ``prune`` removes the stale ones. These two are for one run by hand, not for a test.
+    ``repeat_is_new`` declares that each call of a function is a new request, which may take effect again, but only as a whole.
+    ``baseline`` is a file of accepted harms, which are not reported as findings. ``accept`` adds harms to it, each as
+    ``"HARM: REASON"``, and ``prune`` removes the stale ones. Use these two arguments in a manual run, not in a test.
 
     ``depth=2`` also tries pairs of faults. ``budget`` is the largest number of runs (at least 3). ``modules`` names further
     modules of the user's code.
 
-    The same ``seed`` gives the same runs. ``name`` heads the report.
+    The same ``seed`` gives the same runs. ``name`` is the title of the report.
 
     ``database`` is a URL. By default it is the services' own database if that is PostgreSQL, else SQLite in memory. A
     PostgreSQL database is not changed: the explorer creates a scratch database on its server, and drops it at the end.
     Connections that the user's code opens with psycopg lead there too. Use ``sqlite:///path`` for code that opens its own
     connections; the content of that file is overwritten.
 
-    ``rehearse`` first does the same runs in a forked process, where Linux itself refuses what any library sends or writes. If
-    it refuses something, the code does not run in this process. It doubles the time.
+    ``rehearse`` first does the same runs in a forked process, in a Linux sandbox that blocks network calls and writes by any
+    library. If the sandbox blocks something, the code does not run in this process. The rehearsal doubles the time.
 
     Raises ConfigError for services that cannot be explored and for a wrong baseline, StoreUnavailable, and the errors of
     ``start``.
     """
     if depth not in (1, 2) or budget < 3:
-        raise ConfigError(f"explore(depth={depth}, budget={budget}): the depth is 1 or 2, the budget at least 3 runs")
+        raise ConfigError(
+            f"explore(depth={depth}, budget={budget}): the depth must be 1 or 2, and the budget must be at least 3 runs"
+        )
     if repeat_is_new and (isinstance(service, Service) or not is_code(service)):
-        raise ConfigError("repeat_is_new= is for a function, since a copy of a message is never a new one; leave it out")
+        raise ConfigError(
+            "repeat_is_new= only applies to a function, because a duplicate message is never a new request; leave it out"
+        )
     options = BaselineOptions.read(baseline, accept, prune)
     then = plain_function(then)
     rehearsal = SandboxedPreRun(is_wanted=rehearse)
@@ -121,8 +125,8 @@ def explore(
                 simulation = _of_services(services, events, start, database, StandaloneUserCode.of(calls, loop), scratch_file)
             elif any(argument is not None for argument in (start, database, calls, loop)):
                 raise ConfigError(
-                    "a function starts from the database that it connects to: leave out start=, database=, calls= "
-                    "and loop=, and add its rows beforehand"
+                    "a function starts from the database that it connects to: leave out start=, database=, calls= and loop=, "
+                    "and add the rows to that database beforehand"
                 )
             else:
                 simulation = _of_function(service, events, modules, then, stand_ins, scratch_file, rehearsal)
@@ -198,7 +202,8 @@ def _of_services(
     framework = framework_of(services)
     if framework is not None and (database is not None or own is not None):
         raise ConfigError(
-            "a Django project is explored on a scratch database beside its own: leave out database=, calls= and loop="
+            "a Django project is explored on a temporary database next to the project's database: leave out database=, calls= "
+            "and loop="
         )
     if (own or framework) and url in (None, "sqlite://"):
         url = scratch_file()

@@ -95,7 +95,7 @@ class CheckProgressDisplay:
 
     def show(self, passed_s: float) -> None:
         expected = f" of at least {self.expected}" if self.expected > self.runs else ""
-        text = f"run {self.runs}{expected}" if self.runs else "prepares the first run"
+        text = f"run {self.runs}{expected}" if self.runs else "preparing the first run"
         text = f"{text}, {passed_s:.0f} s"
         if self._is_live:
             self._replace_live_line(escape_for_terminal(self._prefix + text)[: shutil.get_terminal_size().columns - 1])
@@ -138,12 +138,15 @@ def _describe(call: ProfilerSample) -> str:
     place = f" at {relative(call.where)}" if call.where else ""
     if not call.is_hashing:
         what = f"{call.modules[0]}.{call.function}" if call.modules else "the call"
-        return f"most of the time goes into {what}{place}, in each run again; put something quick in its place for the check"
+        return (
+            f"most of the time is spent in {what}{place}, which every run repeats; replace it with something fast during the "
+            "check"
+        )
     if _DJANGOS_HASHERS in call.modules:
         act = f'set PASSWORD_HASHERS = ["{_DJANGOS_HASHERS}.MD5PasswordHasher"] in settings that only the check uses'
     else:
-        act = "let it use the fewest rounds, in settings that only the check uses"
-    return f"most of the time goes into hashing a password{place}; {act}"
+        act = "configure the lowest number of rounds, in settings that only the check uses"
+    return f"most of the time is spent hashing a password{place}; {act}"
 
 
 def current() -> CheckProgressDisplay:

@@ -50,7 +50,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
                 unguarded.setdefault(text, {})[report.nodeid] = None
     for reason, (first, *others) in unguarded.items():
         more = f" and {len(others)} more" if others else ""
-        terminalreporter.write_line(f"guard: Python only in {first}{more}: {reason}")
+        terminalreporter.write_line(f"sandbox: Python only in {first}{more}: {reason}")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -64,7 +64,7 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.fixture
 def survives_every_crash(request: pytest.FixtureRequest) -> Survives:
     """Gives tests the function ``survives_every_crash(service, events, start=..., invariant=...)``, which explores and
-    fails the test with the story of each finding. If the code could not be checked, the test fails too, with a message that
+    fails the test with the timeline of each finding. If the code could not be checked, the test fails too, with a message that
     begins with ``could not check``.
 
     It takes the arguments of ``bothends.explorer.explore``, by default with the marker's options, and returns the report.

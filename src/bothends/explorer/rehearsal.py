@@ -77,7 +77,7 @@ class SandboxedPreRun:
             raise SandboxViolation
         result = work()
         if rehearsed.failure or rehearsed.course != _course_of(result):
-            self._failure = rehearsed.failure or "the rehearsal under the kernel's guard took another course"
+            self._failure = rehearsed.failure or "the rehearsal in the kernel sandbox behaved differently from the real runs"
         return result
 
     def with_guard(self, report: Report) -> Report:
@@ -89,7 +89,7 @@ class SandboxedPreRun:
 
     def report_of_refusals(self, name: str, depth: int, seed: int) -> Report:
         unchecked = tuple(map(as_reason, self._attempts))
-        note = "the kernel refused this in a rehearsal, so nothing was explored"
+        note = "the kernel sandbox refused this action in a rehearsal, so nothing was explored"
         return Report(name, 0, 0, 0, (), depth, seed, True, (note,), unchecked=unchecked, guard="kernel")
 
 
@@ -146,9 +146,12 @@ def _listen(receiver: Connection, limit_s: float | None, attempts: dict[RefusedS
                 return message
             attempts |= dict.fromkeys(message[: _ATTEMPTS_MAX - len(attempts)])
     except EOFError:
-        failure = "the rehearsal under the kernel's guard has crashed; some libraries do not survive a fork"
+        failure = "the rehearsal in the kernel sandbox crashed; some libraries do not survive a fork"
     else:
-        failure = "the rehearsal under the kernel's guard waited for a thread that a fork lacks; rehearse=False skips it"
+        failure = (
+            "the rehearsal in the kernel sandbox waited for a thread that does not exist in a forked process; rehearse=False "
+            "skips the rehearsal"
+        )
     return _SandboxedChildResult(failure=failure)
 
 
@@ -203,7 +206,7 @@ def _perform(work: Callable[[], object]) -> _SandboxedChildResult:
         with ending_at_once(abandon_scratch), _removing_new_folders():
             return _SandboxedChildResult(_course_of(work()))
     except BaseException as error:  # the caller's process usually meets it too, and raises it
-        return _SandboxedChildResult(failure=f"the rehearsal under the kernel's guard ended with {type(error).__name__}")
+        return _SandboxedChildResult(failure=f"the rehearsal in the kernel sandbox ended with {type(error).__name__}")
 
 
 def _leave_terminal() -> None:

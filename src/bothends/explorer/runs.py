@@ -47,7 +47,7 @@ _ROUNDS_PER_TIMER = 5
 """Further rounds for each timer that has fired."""
 _ROUNDS_PER_DELAY = 5
 """Rounds from one delayed event of a chain to the next, at most."""
-ENDLESS_DELAYS = "delayed events keep coming, and the check follows each: a handler emits the next one with delay="
+ENDLESS_DELAYS = "delayed events keep coming, and the check handles each of them: a handler emits the next event with delay="
 DEATHS_MAX = 20
 DAY_S = 86_400.0
 _AFTERWARDS_S = 3_600.0
@@ -180,7 +180,7 @@ class SimulatedRun:
             if round >= ROUNDS_MAX + _ROUNDS_PER_TIMER * self._timers.fired_count:
                 if self._delays * _ROUNDS_PER_DELAY >= round:
                     raise EndlessRun(ENDLESS_DELAYS)
-                raise EndlessRun(f"nothing comes to rest in {round} rounds: do two consumers answer each other?")
+                raise EndlessRun(f"messages are still being handled after {round} rounds: do two consumers trigger each other?")
             resumed = round == 0 and self._resumed
             moved = resumed or self._living(RELAY, self._relay)
             if round == 0 and moved and published is not None:

@@ -33,17 +33,17 @@ _CAUSES = {
     "invariant": FindingCause.SAGA_INVARIANT,
 }
 _NOT_TRIED = (
-    "other values than those of the samples",
-    "other reasons of StepFailed than handler_error and no_reply",
+    "values other than those in the samples",
+    "StepFailed reasons other than handler_error and no_reply",
     "the receivers of its commands",
-    "an undo that fails",
+    "a compensation that fails",
 )
-_VERBS = {"do": "sends", "undo": "sends the undo", "emit": "emits"}
+_VERBS = {"do": "sends", "undo": "sends the compensation", "emit": "emits"}
 _ROWS_AT_ONCE = 100
 
 
 def explore_saga(saga: Saga[Any]) -> Report:
-    """Runs the handlers of ``saga`` on its samples, in every order of answers, failures, timeouts and events, as
+    """Runs the handlers of ``saga`` on its samples, in every order of replies, failures, timeouts and events, as
     ``bothends check`` does. It needs no server. Raises ConfigError for a wrong declaration."""
     return check_samples(saga.definition)
 
@@ -56,7 +56,7 @@ def check_samples(saga: SagaDefinition) -> Report:
     names = Counter(type(event).__qualname__ for group in saga.samples for event in group.messages)
     outcome.notes.add(f"samples: {', '.join(f'{count} of {name}' for name, count in names.items()) or 'none'}")
     if not outcome.flaws and (unused := saga.handlers.keys() - outcome.handled):
-        outcome.notes.add(f"no order has reached: {', '.join(sorted(cls.__qualname__ for cls in unused))}")
+        outcome.notes.add(f"never handled in any order of messages: {', '.join(sorted(cls.__qualname__ for cls in unused))}")
     return _build_report(saga, outcome, [_as_finding(saga, flaw) for flaw in outcome.flaws.values()], guard)
 
 
@@ -133,7 +133,7 @@ def _as_finding(saga: SagaDefinition, flaw: SagaFlaw, *, shows_content: bool = T
     if flaw.kind == "invariant" and instance.state is not None:
         done = ", ".join(step.name for step in instance.steps if step.status == "done")
         state = _describe(instance.state, shows_content)
-        ending.append(f"{instance.stage} with {state}; done and not undone: {done or 'none'}")
+        ending.append(f"{instance.stage} with {state}; done and not compensated: {done or 'none'}")
     where = None
     if flaw.error is not None:
         if shows_content:
@@ -153,7 +153,7 @@ def _build_story(saga: SagaDefinition, flaw: SagaFlaw, shows_content: bool) -> I
         instance = visit.node.instance
         if visit.move is None or visit.before is None:
             if instance.stage != "unstarted":
-                yield FindingStoryLine(saga.name, f"is stored at {instance.phase}")
+                yield FindingStoryLine(saga.name, f"is stored in phase {instance.phase}")
             continue
         text = visit.move.text
         if shows_content and isinstance(signal := visit.move.signal, SagaEventSignal | IncomingStepReplySignal):

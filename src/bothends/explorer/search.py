@@ -94,8 +94,8 @@ class FaultSearch:
         noted = list(notes(simulation, self.undisturbed, self.consumers))
         if self.budget > REPEAT_FROM and _steps(self.undisturbed) != _steps(self._watch({})[0]):
             noted.append(
-                "undisturbed, two runs with the same seed do not pass the same boundaries: something is decided outside "
-                "(threads, the network, a real clock), and stories may not repeat"
+                "two runs with the same seed and no faults reached different fault points: the code depends on something that "
+                "the check does not control (threads, the network, a real clock), so timelines may not be reproducible"
             )
         findings = refused(self.refusals, simulation.own) or failures(self.undisturbed, simulation.own) or self._try_singly()
         is_searched = not findings
@@ -111,9 +111,9 @@ class FaultSearch:
             findings = self._with_recommendation(findings) + refused(self.refusals, simulation.own)
         noted += closing_notes(simulation)
         if self.repeat_is_new:
-            noted.append("a repeat counts as a new request, so what it does a second time is no finding")
+            noted.append("a repeat counts as a new request, so its repeated effects are not reported as findings")
         for prefix in self.baseline.idle_wishes():
-            noted.append(f"nothing is accepted for --accept, since no harm begins with {prefix!r}")
+            noted.append(f"--accept matched nothing, because no harm begins with {prefix!r}")
         unchecked = tuple(finding for finding in findings if finding.cause in UNCHECKED)[:FINDINGS_MAX]
         left = not_tried(
             simulation, self.references, self.consumers, depth=self.depth, met=self.met, moot=self.moot, stalled=self.stalled
@@ -150,8 +150,11 @@ class FaultSearch:
 
     def _follow_ups_not_tried(self) -> list[str]:
         return [
-            *(f"faults within {task}, where a fault has led to that task" for task in sorted(self.followed)),
-            *(f"the task {task}, to which a fault has led: {why}" for task, why in sorted(self.not_followed.items())),
+            *(f"faults within {task} when that task is queued because of a fault" for task in sorted(self.followed)),
+            *(
+                f"the task {task}, which was queued because of a fault: {why}"
+                for task, why in sorted(self.not_followed.items())
+            ),
         ]
 
     def _begin(self) -> None:

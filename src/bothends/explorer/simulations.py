@@ -288,7 +288,10 @@ class CheckerSimulation:
         except Exception as error:
             if not (plan and is_outage(error)):
                 raise
-            runaway = f"a fault struck where it was not meant to; does the application decide something by itself? ({error})"
+            runaway = (
+                "a fault was injected at an unintended point; does the application behave differently from run to run? "
+                f"({error})"
+            )
         recording.over = True
         run.close()
         WATCHING.now = None
@@ -375,7 +378,9 @@ class CheckerSimulation:
             if inspect.getcoroutinestate(coroutine) != inspect.CORO_CREATED:
                 raise
             coroutine.close()
-            raise RuntimeError("a loop is running here: explore() is called from a plain function, not a coroutine") from error
+            raise RuntimeError(
+                "an event loop is already running: call explore() from a plain function, not from a coroutine"
+            ) from error
 
 
 @contextmanager

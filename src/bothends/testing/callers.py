@@ -28,7 +28,9 @@ class RefusingRequestCaller:
     database."""
 
     def ask(self, request: RequestReplyCall) -> NoReturn:
-        raise ConfigError("ask has no receiver in this kind of test; test it in a Harness, or replace the function that asks")
+        raise ConfigError(
+            "ask has no receiver in this kind of test; test it in a Harness, or replace the function that calls ask"
+        )
 
     async def ask_async(self, request: RequestReplyCall) -> NoReturn:
         self.ask(request)

@@ -24,8 +24,8 @@ from bothends.testing.patches import Put, replacing
 PSYCOPG_OPTIONS = frozenset({"autocommit", "prepare_threshold", "context", "row_factory", "cursor_factory"})
 """The arguments of psycopg's ``connect`` that are not passed on to libpq."""
 _SENDING = ("send", "sendall", "sendmsg", "sendfile")
-_RECORDED = "use ctx.connection or ctx.session; for another database put recorded(...) around a stand-in"
-_EMIT = "publish with ctx.emit(event), which is written in the handler's transaction, or use recorded(...) around a stand-in"
+_RECORDED = "use ctx.connection or ctx.session; for another database, wrap a stand-in in recorded(...)"
+_EMIT = "publish with ctx.emit(event), which is written in the handler's transaction, or wrap a stand-in in recorded(...)"
 
 
 @contextmanager
@@ -176,7 +176,7 @@ def _watch_kafka(guard: SideEffectGuardForTests, put: Put) -> None:
 
     def refuse() -> None:
         if guard.is_up():
-            guard.refuse(SideEffectKind.CALL, "a Kafka client of the handler's own", _EMIT)
+            guard.refuse(SideEffectKind.CALL, "the handler's own Kafka client", _EMIT)
 
     def asking(plain: Any) -> Any:
         def make(client: Any, *arguments: Any, **options: Any) -> None:

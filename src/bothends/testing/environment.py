@@ -36,7 +36,7 @@ from bothends.testing.patches import replacing
 from bothends.testing.relay_driver import HarnessRelayDriver
 
 _log = logs.get("testing")
-_WAYS_OUT = "A server that runs for this test is named in servers=['host:port']; guard=False allows every action"
+_WAYS_OUT = "To allow a server that runs for this test, list it in servers=['host:port']; guard=False allows every action"
 
 
 def refuse_django(services: Sequence[Service]) -> None:
@@ -168,8 +168,8 @@ class HarnessEnvironment:
             _log.warning(
                 "background_action_refused",
                 action=guard.unrelated.popitem()[0],
-                effect="a library's thread tried it while a handler ran; the test goes on",
-                do="if a handler gives that library work, replace it in the test",
+                effect="a library's thread attempted this action while a handler was running; the test continues",
+                do="if a handler gives that library work, replace the library in the test",
             )
         refused = [attempt for attempt in guard.attempts if attempt.action is not SideEffectKind.LEFT]
         guard.attempts.clear()
@@ -269,7 +269,7 @@ class HarnessEnvironment:
             asyncio.get_running_loop()
         except RuntimeError:
             return
-        raise RuntimeError("a loop is running here: use `async with Harness(...)` and `await h.settle_async()`")
+        raise RuntimeError("an event loop is already running: use `async with Harness(...)` and `await h.settle_async()`")
 
     def refuse_open_writers(self) -> None:
         for database in self.databases.values():
@@ -316,13 +316,13 @@ class HarnessEnvironment:
             service = named[service]
         if service is not None:
             if not isinstance(service, Service):
-                raise TypeError(f"give the Service, or its name, not {service!r}")
+                raise TypeError(f"pass the Service or its name, not {service!r}")
             if service not in self.services:
                 raise ConfigError(f"service {service.name} is not in this harness")
             return self.databases[(self._urls[service.name], service.schema)]
         if len(self.databases) > 1:
             names = ", ".join(candidate.name for candidate in self.services)
-            raise ConfigError(f"there are several databases; say whose: {names}")
+            raise ConfigError(f"there are several databases; pass one of these services: {names}")
         return next(iter(self.databases.values()))
 
     def intakes_on(self, database: HarnessDatabase) -> list[HarnessConsumerDriver]:

@@ -60,13 +60,13 @@ class SideEffectKind(enum.Enum):
 
 
 _STAND_IN = (
-    "answering('http://{place}', app) does for urllib, requests and httpx, recorded(client) for other clients; keep it in a "
-    "global of a module in the handlers' folder, or name its module with explore(modules=[...])"
+    "use answering('http://{place}', app) for urllib, requests and httpx, and recorded(client) for other clients; keep the "
+    "stand-in in a global variable of a module in the handlers' folder, or name its module with explore(modules=[...])"
 )
-_RECORDED = "put it into a function or an object of its own, and recorded(...) around a stand-in for that"
+_RECORDED = "move this action into a separate function or object, and wrap a stand-in for that in recorded(...)"
 _OTHER_DATABASE = (
-    "use ctx.connection or ctx.session; if this is the service's own database, name it with database= (--database), and it is "
-    "overwritten; for another one put recorded(...) around a stand-in"
+    "use ctx.connection or ctx.session; if this is the service's own database, pass it as database= (--database), which "
+    "overwrites its content; for another database, wrap a stand-in in recorded(...)"
 )
 _WAIT = "wait for it in the handler, or emit an event for work that may come later"
 

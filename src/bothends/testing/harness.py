@@ -81,9 +81,9 @@ class Harness:
         if not services:
             raise ConfigError("Harness(...) needs at least one service")
         if twice := sorted({name for name in names if names.count(name) > 1}):
-            raise ConfigError(f"two services are called {twice[0]!r}: give each a name of its own")
+            raise ConfigError(f"two services are called {twice[0]!r}: give each service a unique name")
         if unknown := [name for name in resources if name not in names]:
-            raise ConfigError(f"resources= names {', '.join(unknown)}, which is no service of this harness")
+            raise ConfigError(f"resources= names {', '.join(unknown)}, which is not a service of this harness")
         self._services = services
         self._resources = resources
         self._servers = servers
@@ -167,7 +167,7 @@ class Harness:
         """Publishes and handles events, and moves the clock to each retry, until no event and no retry waits.
 
         Held keys, messages of newer versions and delayed events stay, and so do messages whose system is still unavailable
-        after 30 tries. Raises AssertionError for a flow that does not end, for a refused action of a handler, for an open
+        after 30 attempts. Raises AssertionError for a flow that does not end, for a refused action of a handler, for an open
         write transaction of the test, and for a difference that ``deliver_twice`` finds. Raises RuntimeError in a coroutine
         if handlers are coroutines too: use ``await settle_async()`` there.
         """
@@ -189,9 +189,9 @@ class Harness:
         """Moves the clock of every database forward, ``by`` 0 or more. The next ``settle`` handles what is due then.
         Messages of ``inbox.add`` are forgotten once their ``keep`` has passed.
 
-        Raises ValueError for a time that goes back."""
+        Raises ValueError if ``by`` is negative."""
         if by < timedelta(0):
-            raise ValueError(f"the clock only goes forward, not by {by}")
+            raise ValueError(f"the clock can only move forward, not by {by}")
         self._stage.advance(by.total_seconds())
         return self
 
@@ -207,7 +207,7 @@ def _urls(names: list[str], database: str | Mapping[str, str] | None) -> dict[st
         if missing := [name for name in names if name not in database]:
             raise ConfigError(f"database= has no URL for {', '.join(missing)}")
         if unknown := [name for name in database if name not in names]:
-            raise ConfigError(f"database= names {', '.join(unknown)}, which is no service of this harness")
+            raise ConfigError(f"database= names {', '.join(unknown)}, which is not a service of this harness")
         return dict(database)
     return dict.fromkeys(names, database if database is not None else memory_url())
 
@@ -241,7 +241,7 @@ def _run_until_idle(stage: HarnessEnvironment, delivered: Delivered) -> Generato
             return
         stage.forward(wait_s)
     names = ", ".join(dict.fromkeys(moved)) or ", ".join(_waiting(stage))
-    raise AssertionError(f"this flow does not settle in {sum(rounds.values())} rounds; at the end there still moved: {names}")
+    raise AssertionError(f"this flow does not settle in {sum(rounds.values())} rounds; still active at the end: {names}")
 
 
 def _deliver(intake: HarnessConsumerDriver, delivered: Delivered) -> WorkItems:

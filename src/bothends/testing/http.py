@@ -109,7 +109,7 @@ def _parts(body: bytes, content_type: str) -> dict[str, str]:
 
 
 def answering(url: str, app: Callable[[str, str, Mapping[str, str], bytes], Answer]) -> FakeHttpServer:
-    """Makes a stand-in for the server at ``url`` (``http://host[:port]``).
+    """Creates a stand-in for the server at ``url`` (``http://host[:port]``).
 
     While the explorer runs, requests that handlers make with ``http.client``, ``urllib``, ``requests``, ``httpx`` or
     pycurl are recorded and answered by ``app(verb, path, headers, body)``. It returns a status and a body, and may add a

@@ -36,7 +36,9 @@ def parts_of(answer: Answer) -> tuple[int, bytes, dict[str, str]]:
     headers = {"content-type": "application/json"} if body.startswith((b"{", b"[")) else {}
     for name, value in answer[2].items() if len(answer) > 2 else ():
         if not _HEADER.fullmatch(f"{name}: {value}"):
-            raise ConfigError(f"a stand-in answers with the header {name!r}: {value!r}; give it one line of Latin-1 text")
+            raise ConfigError(
+                f"a stand-in answers with the header {name!r}: {value!r}; a header must be one line of Latin-1 text"
+            )
         headers[name.lower()] = str(value)
     return status, body, {name: value for name, value in headers.items() if name not in _FRAMING}
 

@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 from bothends.testing.guard import SideEffectGuardForTests, SideEffectKind
 from bothends.testing.patches import Put
 
-_RECORDED = "put it into a function or an object of its own, and recorded(...) around a stand-in for that"
+_RECORDED = "move this action into a separate function or object, and wrap a stand-in for that in recorded(...)"
 _OF_A_LOOP = "create_connection create_unix_connection create_datagram_endpoint sock_connect subprocess_exec subprocess_shell"
 _PORTS = {"http": 80, "https": 443}
 

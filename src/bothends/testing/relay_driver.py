@@ -67,7 +67,7 @@ class _StopWhenIdleEvent(threading.Event):
             return True
         self.worked = True
         if time.monotonic() > self._deadline:
-            raise AssertionError(f"the outbox does not get empty within {PASS_MAX_S:.0f} s")
+            raise AssertionError(f"the outbox did not become empty within {PASS_MAX_S:.0f} s")
         return False
 
 

@@ -107,7 +107,7 @@ class Scenario:
     # Planning
 
     def fails(self, consumer: str, *, times: int = 1) -> Self:
-        """Makes the next ``times`` runs of this consumer's handlers fail before they begin."""
+        """Makes the next ``times`` calls of this consumer's handlers fail before they begin."""
         self._queue(consumer, times)
         self._failures[consumer] += times
         return self
@@ -128,22 +128,22 @@ class Scenario:
 
     def advance(self, by: timedelta) -> Self:
         """Moves the clock forward, ``by`` 0 or more. The next round publishes the timers and delayed events that are due then.
-        Raises ValueError for a time that goes back."""
+        Raises ValueError if ``by`` is negative."""
         if by < timedelta(0):
-            raise ValueError(f"the clock only goes forward, not by {by}")
+            raise ValueError(f"the clock can only move forward, not by {by}")
         self._stage.advance(by.total_seconds())
         return self
 
     def run(self) -> list[str]:
         """Plays rounds until every queue is empty. Returns lines ``<consumer> <n> <outcome>``, in which n numbers the
-        published events from 1. Raises AssertionError for a story that does not end."""
+        published events from 1. Raises AssertionError for a scenario that does not end."""
         lines: list[str] = []
         for _ in range(ROUNDS_MAX):
             played = self.round()
             if not played:
                 return lines
             lines += played
-        raise AssertionError(f"this scenario does not end in {ROUNDS_MAX} rounds: do two consumers answer each other?")
+        raise AssertionError(f"this scenario does not end in {ROUNDS_MAX} rounds: do two consumers trigger each other?")
 
     def round(self) -> list[str]:
         """Plays one round. Returns no lines if every queue is empty."""
@@ -179,7 +179,7 @@ class Scenario:
 
     def _queue(self, consumer: str, times: int) -> _ScenarioConsumerQueue:
         if times < 1:
-            raise ValueError(f"times={times}: at least 1")
+            raise ValueError(f"times={times}: the value must be at least 1")
         if consumer not in self._queues:
             raise ConfigError(f"{self._service.name} has no consumer {consumer!r}; it has {', '.join(self._queues)}")
         return self._queues[consumer]
@@ -265,7 +265,7 @@ def _failing(handler: Handler, consumer: str, failures: Counter[str]) -> Callabl
     def fail_if_planned() -> None:
         if failures[consumer]:
             failures[consumer] -= 1
-            raise Transient(f"{consumer} fails, as the scenario says")
+            raise Transient(f"{consumer} fails, as planned in the scenario")
 
     if handler.is_async:
 

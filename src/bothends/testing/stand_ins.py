@@ -269,5 +269,5 @@ def recorded(port: P, *, name: str | None = None, key: str | None = None, reads:
     called = name or (getattr(port, "__name__", None) or type(port).__name__).lower()
     wanted = frozenset(reads)
     if missing := sorted(method_name for method_name in wanted if not callable(getattr(port, method_name, None))):
-        raise ConfigError(f"recorded({called}): reads= names {missing[0]!r}, which is no method of it")
+        raise ConfigError(f"recorded({called}): reads= names {missing[0]!r}, which is not a method of that object")
     return cast(P, CallRecordingProxy(port, called, key, wanted))

@@ -75,7 +75,7 @@ class InMemoryTimers:
 
     def advance(self, by: timedelta) -> list[object]:
         if by < timedelta(0):
-            raise ValueError(f"the clock only goes forward, not by {by}")
+            raise ValueError(f"the clock can only move forward, not by {by}")
         self._passed += by
         until_s = self._now_s + 1e-6  # sums of seconds are rounded
         due = [name for name, (due_s, _) in self._times.items() if due_s <= until_s and name in self.waiting]
@@ -97,7 +97,7 @@ class TimerRecordingMixin:
 
     def advance(self, by: timedelta) -> list[object]:
         """Moves the clock of this context's timers forward, ``by`` 0 or more. Returns the events of those that fire, in order.
-        Raises ValueError for a time that goes back."""
+        Raises ValueError if ``by`` is negative."""
         return self._unit_timers.advance(by)
 
 
@@ -132,7 +132,7 @@ class _HandlerContextRecorder:
     def begin(self) -> Any:
         self._only_effects("begin()")
         if self._begun:
-            raise EffectNotAllowed("ctx.begin() was called before in this run: the transaction is open already")
+            raise EffectNotAllowed("ctx.begin() was already called in this attempt: the transaction is already open")
         self._begun = True
         return self._given("begin()")
 
@@ -241,14 +241,16 @@ class _HandlerContextRecorder:
     def _only_effects(self, what: str) -> None:
         if self._planned is None:
             raise EffectNotAllowed(
-                f"{not_allowed(what)}. For the unit test of such a handler, make the context with effects={{}}, "
-                f"or with what each effect returns: effects={{'charge': receipt}}"
+                f"{not_allowed(what)}. For the unit test of such a handler, create the context with effects={{}}, or with "
+                "what each effect returns: effects={'charge': receipt}"
             )
 
     def _before_begin(self, what: str) -> None:
         self._only_effects(what)
         if self._begun:
-            raise EffectNotAllowed(f"ctx.{what} after ctx.begin(): no outside call while the transaction is open")
+            raise EffectNotAllowed(
+                f"ctx.{what} after ctx.begin(): external calls are not allowed while the transaction is open"
+            )
         if self._reading:
             raise EffectNotAllowed(f"ctx.{what} within ctx.reading(): leave the block first")
 
@@ -391,9 +393,9 @@ def context(
     effects: dict[str, object] | None = None,
     resources: Any = None,
 ) -> RecordingContext[Any]:
-    """Makes the context for one call of a synchronous handler. ``db`` is the test's own session or connection.
+    """Creates the context for one call of a synchronous handler. ``db`` is the test's own session or connection.
 
-    ``attempt`` is 1 for a first run; ``message`` is the envelope, by default one of a test.
+    ``attempt`` is 1 for the first attempt; ``message`` is the envelope, by default a placeholder.
 
     ``effects`` makes it the context of an ``effects=True`` handler. It maps the name of an effect to the result of its
     ``once``, or to the exception that it raises. For other names, ``once`` really makes the call. ``resources`` becomes
@@ -420,7 +422,7 @@ def async_context(
     effects: dict[str, object] | None = None,
     resources: Any = None,
 ) -> AsyncRecordingContext[Any]:
-    """Makes the context for one call of an asynchronous handler, with the parameters of ``context``."""
+    """Creates the context for one call of an asynchronous handler, with the parameters of ``context``."""
     envelope = message if message is not None else _MESSAGE
     recorder = _AsyncContextRecorder(db, envelope, effects)
     return AsyncRecordingContext(recorder, message=envelope, attempt=attempt, resources=resources)
@@ -442,7 +444,7 @@ def batch_context(
     messages: Sequence[Message] | None = None,
     resources: Any = None,
 ) -> RecordingBatchContext[Any]:
-    """Makes the context for one call of a synchronous batch handler with ``events``. ``db`` is the test's own session or
+    """Creates the context for one call of a synchronous batch handler with ``events``. ``db`` is the test's own session or
     connection; ``messages`` are the envelopes, one for each event. ``attempt`` and ``resources`` are as for ``context``."""
     envelopes = _envelopes(events, messages)
     recorder = _BatchContextRecorder(db, events, envelopes)
@@ -465,7 +467,7 @@ def async_batch_context(
     messages: Sequence[Message] | None = None,
     resources: Any = None,
 ) -> AsyncRecordingBatchContext[Any]:
-    """Makes the context for one call of an asynchronous batch handler, with the parameters of ``batch_context``."""
+    """Creates the context for one call of an asynchronous batch handler, with the parameters of ``batch_context``."""
     envelopes = _envelopes(events, messages)
     recorder = _AsyncBatchContextRecorder(db, events, envelopes)
     return AsyncRecordingBatchContext(recorder, messages=envelopes, attempt=attempt, resources=resources)
@@ -478,5 +480,5 @@ def _envelopes(events: Sequence[object], messages: Sequence[Message] | None) -> 
             for number in range(1, len(events) + 1)
         ]
     if len(messages) != len(events):
-        raise ValueError(f"{len(events)} events have {len(messages)} messages: give one for each")
+        raise ValueError(f"got {len(events)} events but {len(messages)} messages: pass one message for each event")
     return list(messages)

@@ -42,7 +42,7 @@ class BaseScratchDatabase:
             if isinstance(event, JobRun):
                 raise ConfigError(
                     "the case returns a JobRun, which names no job, so nothing would run; return the job's function instead, "
-                    "as in `return [close_day]`: the check plans its runs"
+                    "as in `return [close_day]`: the check schedules the job's runs"
                 )
             service.outbox.add(session, event)
             self.given_types = [*self.given_types, describe(type(event)).type]

@@ -9,7 +9,7 @@ from bothends.stores.steps import Sql, Steps
 from bothends.testing.clock import table
 
 LETTERS_MAX = 1_000
-_ACTOR = AuditActor("crash explorer", "what the disturbance has caused is over")
+_ACTOR = AuditActor("crash explorer", "the injected fault is over")
 
 
 def redrive_dead(database: ScratchDatabase, *, disturbed: bool) -> bool:

@@ -33,9 +33,12 @@ class UserDbCloneScript:
             except connection.Error as error:
                 if fault_of(error) is not DatabaseErrorKind.OTHER:
                     raise StoreUnavailable(
-                        f"the check cannot write its copy of your database: {error}; mend that, and check again"
+                        f"the check cannot write its copy of your database: {error}; fix that error, and run the check again"
                     ) from error
-                raise ConfigError(f"the check cannot copy your database: {error}; give the code one without that") from error
+                raise ConfigError(
+                    f"the check cannot copy your database: {error}; configure the code with a database that does not cause "
+                    "this error"
+                ) from error
 
 
 def check_size(table: str, rows: Sized) -> None:

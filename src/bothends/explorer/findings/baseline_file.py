@@ -71,7 +71,7 @@ def update_baseline(path: Path, added: Sequence[BaselineFileEntry], removed: Seq
                 _write(path, document.text)
     except OSError as error:
         raise ConfigError(
-            f"the baseline {path} cannot be written ({error.strerror}); name a file that you may write"
+            f"the baseline {path} cannot be written ({error.strerror}); choose a file that you have permission to write"
         ) from error
 
 
@@ -97,10 +97,14 @@ class _ParsedBaselineFile:
             content = tomllib.loads(self.text)
         except (tomllib.TOMLDecodeError, RecursionError) as error:
             if (conflict := next((n for n, line in enumerate(self.lines) if _CONFLICT.match(line)), None)) is not None:
-                self._refuse(conflict, "a merge conflict is open", "keep the entries of both sides, and delete the markers")
+                self._refuse(
+                    conflict,
+                    "the file has an unresolved merge conflict",
+                    "keep the entries of both sides, and delete the markers",
+                )
             place = _PLACE.search(str(error))
             line = int(place[1]) - 1 if place and place[1] else len(self.lines) - 1
-            self._refuse(line, f"this is not TOML ({_PLACE.sub('', str(error))})", "correct the line")
+            self._refuse(line, f"this is not valid TOML ({_PLACE.sub('', str(error))})", "correct the line")
         for key in sorted(content.keys() - {"accepted"}):
             line = self._line_with(rf"\W*{re.escape(key)}\b", range(len(self.lines)))
             self._refuse(line, f"{key!r} is unknown here", "begin each entry with a line [[accepted]]")
@@ -109,13 +113,15 @@ class _ParsedBaselineFile:
     def _entry(self, table: Mapping[str, object], span: range) -> BaselineFileEntry:
         for key in sorted(table.keys() - set(_KEYS)):
             line = self._line_with(rf"\W*{re.escape(key)}\b", span)
-            self._refuse(line, f"an entry has no key {key!r}", f"use one of {', '.join(_KEYS)}")
+            self._refuse(line, f"{key!r} is not a valid key in an entry", f"use one of {', '.join(_KEYS)}")
         code, reason, found_by = (self._string(table, key, span) for key in ("code", "reason", "found_by"))
         if not code:
             self._refuse(span.start, "this entry names no code", 'add code = "module:function"')
         if not is_reason(reason):
             line = self._line_with(r"\s*reason\b", span)
-            self._refuse(line, "this entry has no reason", f"say in at least {REASON_MIN} characters why it is acceptable")
+            self._refuse(
+                line, "this entry has no reason", f"explain in at least {REASON_MIN} characters why the harm is acceptable"
+            )
         harms = table.get("harms")
         if not isinstance(harms, list) or not harms:
             line = self._line_with(r"\s*harms\b", span)
@@ -203,9 +209,11 @@ def _text_of(path: Path) -> str:
         with path.open("rb") as file:
             data = file.read(_BYTES_MAX + 1)
     except FileNotFoundError:
-        raise ConfigError(f"there is no baseline {path}; correct its path, or begin it with --accept 'HARM: REASON'") from None
+        raise ConfigError(f"there is no baseline {path}; correct its path, or create it with --accept 'HARM: REASON'") from None
     except OSError as error:
-        raise ConfigError(f"the baseline {path} cannot be read ({error.strerror}); name a file that you may read") from error
+        raise ConfigError(
+            f"the baseline {path} cannot be read ({error.strerror}); choose a file that you have permission to read"
+        ) from error
     if len(data) > _BYTES_MAX:
         raise ConfigError(f"the baseline {path} has more than {_BYTES_MAX:,} bytes; split it, or correct its path")
     try:

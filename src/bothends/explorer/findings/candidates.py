@@ -104,14 +104,14 @@ class FindingCandidate:
         if verdict.violation:
             lines.append(f"the invariant does not hold: {verdict.violation}")
         if verdict.runaway or verdict.deadlock:
-            lines.append(verdict.runaway or "one of the two has failed with a deadlock")
+            lines.append(verdict.runaway or "one of the two concurrent runs failed with a deadlock")
         kinds = {occurrence.kind: occurrence.text for occurrence in recording.occurrences}
         name = kinds.get("shares") or kinds.get("remembers")
         if self.cause in (FindingCause.MEMORY, FindingCause.SHARED_MEMORY) and name and "forgets" not in kinds:
             lines.append(f"changed in memory: {name}")
         once = any(
             b.consumer == evidence.consumer
-            and describe_statement(b.text, users=b.users) == "notes that the outside call begins"
+            and describe_statement(b.text, users=b.users) == "records the start of the external call"
             for b in undisturbed.boundaries
         )
         traits |= traits_of_rows(evidence) | traits_of_threads(recording)

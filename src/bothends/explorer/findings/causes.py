@@ -30,15 +30,15 @@ class FindingCause(enum.Enum):
         "remove its commit or rollback: the worker commits after the handler has returned",
     )
     FAILS = (
-        "the code fails although nothing was disturbed, so nothing else of this case could be tried",
-        "fix the error that the story shows",
+        "the code fails even without an injected fault, so nothing else in this case could be tried",
+        "fix the error that the timeline shows",
     )
     NOTHING_RAN = (
         "the code has done nothing in this case, so nothing could be tried",
         "return events that a consumer of the service handles",
     )
     RACE = (
-        "what the code has read is out of date when it goes on: a concurrent run has changed it",
+        "the code acts on stale data: a concurrent run changed the data after it was read",
         "before anything is read, lock one row that both need and that exists already: `select 1 from orders where id = %s "
         "for update`",
     )
@@ -51,15 +51,17 @@ class FindingCause(enum.Enum):
         "lock all rows first, in one order: `select 1 from accounts where id in (%s, %s) order by id for update`",
     )
     CHANGED_BEFORE_RETRY = (
-        "an outside call depends on data that another run changes before the retry, so the retry calls otherwise or not at all",
+        "an external call depends on data that another run changes before the retry, so the retry makes a different call or "
+        "none",
         "emit an event with all arguments of the call, and let that event's handler make the call from the event alone",
     )
     KEY_REUSED = (
-        "two different calls have one idempotency key, so the other side drops or refuses the second",
-        'add what tells the calls apart, and stays the same in a retry: `idempotency_key=f"refund-{ctx.message.id}-{number}"`',
+        "two different calls have the same idempotency key, so the other side drops or refuses the second",
+        "add a value that differs between the calls and stays the same in a retry: "
+        '`idempotency_key=f"refund-{ctx.message.id}-{number}"`',
     )
     BEFORE_COMMIT = (
-        "a task is queued, or a cache entry or a file is deleted, ahead of a commit that may come late or never",
+        "a task is queued, or a cache entry or a file is deleted, before a commit that may happen late or never",
         "emit an event instead, `ctx.emit(event)`, and make the call in that event's handler, with `ctx.message.id` as its key",
     )
     ON_COMMIT = (
@@ -84,23 +86,23 @@ class FindingCause(enum.Enum):
     )
     REAL_CALL = (
         "the code calls another system, and nothing stands in for it, so the call was refused",
-        "put recorded(...) around a stand-in for the other system",
+        "wrap a stand-in for the other system in recorded(...)",
     )
     REAL_WRITE = (
         "the code changes something outside of its database, and nothing stands in for it, so the change was refused",
-        "put recorded(...) around a stand-in for what it changes",
+        "wrap a stand-in for what the code changes in recorded(...)",
     )
     LEFT_RUNNING = (
-        "work goes on after the code has returned: the run counts as done without it, and a crash loses it",
+        "work continues after the code has returned: the run counts as done without it, and a crash loses it",
         "wait for the thread or task before the handler returns",
     )
     CALL_WITHOUT_KEY = (
-        "an outside call without an idempotency key is made again in a retry",
+        "an external call without an idempotency key is made again in a retry",
         'make the call first, in a handler with effects=True: `receipt = ctx.once("charge", lambda key: '
         "gateway.charge(order, idempotency_key=key), result=str)`, then `db = ctx.begin()`",
     )
     CALL_WITH_NEW_KEY = (
-        "an outside call gets another idempotency key on each run, so the other side takes it for another one",
+        "an external call gets a new idempotency key on each attempt, so the other side treats a retry as a new call",
         'derive the key from the event: `gateway.charge(order, idempotency_key=f"charge-{ctx.message.id}")`',
     )
     FILE_TWICE = (
@@ -108,11 +110,11 @@ class FindingCause(enum.Enum):
         "write the whole file, and put an id into its path that a retry shares and that no other file has",
     )
     CALL_LOST = (
-        "an outside call is not made although the work counts as done",
-        "let the error of the call out of the handler: the message is retried",
+        "an external call is not made although the work counts as done",
+        "let the call's error propagate from the handler: the message is retried",
     )
     EVENT_TWICE = (
-        "an event is published apart from the transaction, so it is out even where the transaction is rolled back",
+        "an event is published outside the transaction, so it is sent even if the transaction is rolled back",
         "emit it, `ctx.emit(event)`: it is written in the handler's transaction and published once that has committed",
     )
     NEW_IDENTITY = (
@@ -124,11 +126,11 @@ class FindingCause(enum.Enum):
         "keep the inbox (inbox=True), which remembers it in the handler's transaction",
     )
     OTHER_TRANSACTION = (
-        "the changes are committed in several transactions, so a fault between them leaves a part",
+        "the changes are committed in several transactions, so a fault between them leaves partial changes",
         "write everything on `ctx.connection`, and leave the commit to the worker",
     )
     NO_MARK = (
-        "nothing durable says that the work is done, so each repeat takes effect",
+        "nothing durable records that the work is done, so each repeat takes effect",
         "keep the inbox (inbox=True, the default)",
     )
     STALE = (
@@ -137,19 +139,20 @@ class FindingCause(enum.Enum):
     )
     ORDER = (
         "the result depends on the order of messages that differ in key, topic or consumer, and no order is promised for them",
-        "make both orders end alike: let a status only move forward, and store what comes early until the rest is there",
+        "make both orders give the same result: let a status only move forward, and store what comes early until the rest is "
+        "there",
     )
     SWALLOWED = (
-        "the code goes on after an error, and the work counts as done without its effect",
-        "let the error out, so that the message is retried: end the except clause with `raise`",
+        "the code continues after an error, and the work counts as done without its effect",
+        "let the error propagate, so that the message is retried: end the except clause with `raise`",
     )
     ACKNOWLEDGED_FIRST = (
         "the work is reported as done before its effect is committed",
         "acknowledge after the commit",
     )
     MARKED_FIRST = (
-        "an event is noted as published before the broker has confirmed it",
-        "note it as published only after the confirmation",
+        "an event is marked as published before the broker has confirmed it",
+        "mark it as published only after the confirmation",
     )
     TIMER = (
         "offsets are committed by a timer, whether or not their messages are done",
@@ -157,15 +160,15 @@ class FindingCause(enum.Enum):
     )
     BAD_MESSAGE = (
         "one bad message stops the loop, and the messages behind it wait",
-        "catch the errors of decoding alone, with `except (ValueError, KeyError, TypeError):`, keep the message in a table for "
-        "a person to look at, and go on",
+        "catch the errors of decoding alone, with `except (ValueError, KeyError, TypeError):`, keep the message in a table "
+        "for a person to look at, and continue",
     )
     EVENT_LOST = (
         "an event is never published, although its change is committed",
         "add it to the transaction of the change, and let the relay publish it: `service.outbox.add(db, event)`",
     )
     INBOX_UNUSED = (
-        "a copy takes effect although the inbox is asked: it comes with another id, or the answer is not used",
+        "a duplicate takes effect although the code checks the inbox: it has a different id, or the result is ignored",
         "pass the id that the sender gave the message, not an offset, and make changes only if inbox.add returns True",
     )
     TIMEOUT_AS_FAILURE = (
@@ -187,7 +190,7 @@ class FindingCause(enum.Enum):
     )
     FAILS_AGAIN = (
         "after one fault, or in a repeat, every further attempt fails",
-        "treat work that an earlier attempt has done as success, such as a row that exists or an answer of 409, and go on "
+        "treat work that an earlier attempt has done as success, such as a row that exists or an answer of 409, and continue "
         "with the rest",
     )
     HALF_DONE = (
@@ -195,25 +198,25 @@ class FindingCause(enum.Enum):
         "make all changes of a request in one transaction, and commit once, at the end",
     )
     INVARIANT = (
-        "the invariant does not hold although nothing was disturbed",
-        "compare the invariant with the story, and fix the one that is wrong",
+        "the invariant does not hold even without an injected fault",
+        "compare the invariant with the timeline, and fix the one that is wrong",
     )
-    NO_END = ("the run does not come to an end", "look at the last lines of the story for what repeats")
+    NO_END = ("the run never ends", "look at the last lines of the timeline for what repeats")
     TOO_MANY_ROWS = (
         "a table is too large for the check, which copies and compares whole tables",
         "give the code a database with a few sample rows",
     )
     LASTING_THREAD = (
-        "the code hands work to a thread that the check cannot end and start again with the process",
+        "the code hands work to a thread that the check cannot stop and restart with the process",
         "give the check the function that does the thread's work",
     )
-    SAGA_RAISES = ("the saga cannot take a message that can come", "fix the error that the story shows")
+    SAGA_RAISES = ("the saga fails on a message that it can receive", "fix the error that the timeline shows")
     SAGA_NEVER_ENDS = (
-        "an instance of the saga does not come to its end",
+        "an instance of the saga never ends",
         "let each path wait with `s.send` or `s.expect`, a bounded number of times, until `s.finish` or `s.abort`",
     )
     SAGA_UNDO = (
-        "a step of the saga is not undone exactly once",
+        "a step of the saga is not compensated exactly once",
         "give each `s.send` an `undo=` that names only that step, and send it in no other way",
     )
     SAGA_IMPURE = (
@@ -222,12 +225,12 @@ class FindingCause(enum.Enum):
     )
     SAGA_INVARIANT = (
         "the saga can end in a way that its invariant forbids",
-        "correct the first line of the story that you did not intend",
+        "correct the first line of the timeline that you did not intend",
     )
     SAGA_UNPROVEN = ("not all states of the saga were visited", "give a sample of each message")
     OTHER = (
-        "the disturbed run ends otherwise than the undisturbed one",
-        "the cause is uncertain; the story shows what was done twice or not at all",
+        "the run with a fault ends differently from the run without faults",
+        "the cause is uncertain; the timeline shows what was done twice or not at all",
     )
 
     @property

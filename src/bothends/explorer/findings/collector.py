@@ -192,7 +192,7 @@ class FindingCollector:
             stories |= {candidate: tell(candidate) for candidate in unconfirmed}
             pool = [candidate for candidate in pool if stories.get(candidate, True)]
         if not all(stories.values()):
-            self.notes.append("a difference that did not show again, from a fresh start, is left out")
+            self.notes.append("a difference that could not be reproduced from a fresh start is left out")
         chosen = _choose(pool)
         reported = [
             _ReportedFinding(story, candidate.shows, candidate)

@@ -37,20 +37,20 @@ def notes(simulation: CheckerSimulation, undisturbed: SimulatedRunResult, consum
     if simulation.own is not None and simulation.own.may_be_periodic and simulation.then is None:
         yield "if a schedule starts this task, name it with --then too: its next run may do what this one loses"
     if before := simulation.open_before:
-        yield f"open before the check began, so what a handler does there may go unseen: {listed(before)}"
+        yield f"opened before the check began, so the check may miss what a handler does with them: {listed(before)}"
     for name in sorted(name for name, consumer in consumers.items() if consumer.at_most_once):
-        yield f"{name} acknowledges first (at_most_once): it may lose messages, so it is not disturbed"
+        yield f"{name} acknowledges first (at_most_once): it may lose messages, so no faults are injected into it"
     for name in simulation.memory.lasting:
-        yield f"{name} is a generator that had begun when it was imported: it goes on from run to run"
+        yield f"{name} is a generator that was started at import time: its state carries over from run to run"
     calls = [b.call for b in undisturbed.recording.boundaries if b.call is not None]
     if paths := [
         shown("path", path) for call in calls if call.effect is DuplicateCallCountMode.FILE for _, path in call.arguments
     ]:
-        yield f"changes of files go to a scratch folder: {listed(paths)}"
+        yield f"file changes are redirected to a temporary folder: {listed(paths)}"
     if folders := [occurrence.text for occurrence in undisturbed.recording.noted(KEEPS)]:
-        yield f"taken for caches or a library's own files, and not compared: those in {listed(folders)}"
+        yield f"files in these folders are treated as caches or library files, and are not compared: {listed(folders)}"
     if undisturbed.recording.noted("atexit"):
-        yield "what the code gives to atexit.register does not run, and is not checked"
+        yield "functions passed to atexit.register do not run, and are not checked"
     keyed = [b for b in undisturbed.recording.boundaries if b.call is not None and b.call.key and not b.call.doubtful]
     messages: dict[object, set[str]] = {}
     for b in keyed:
@@ -60,14 +60,14 @@ def notes(simulation: CheckerSimulation, undisturbed: SimulatedRunResult, consum
     yield from _idle_items(simulation, undisturbed.recording)
     yield from _bulk(undisturbed.recording.boundaries, simulation.ignore)
     for row in undisturbed.saved_state.rows.get(DEAD, ()):
-        yield f"undisturbed, {row[1]} ends as a dead letter of {row[0]}: {row[2]}"
+        yield f"without faults, {row[1]} ends as a dead letter of {row[0]}: {row[2]}"
     for occurrence in undisturbed.recording.occurrences:
         if occurrence.kind == "outcome" and occurrence.text.startswith("refused") and simulation.project is not None:
-            yield f"undisturbed, {occurrence.message} is {occurrence.text}"
+            yield f"without faults, {occurrence.message} is {occurrence.text}"
     if raised := [f"{occurrence.message} raises {occurrence.text}" for occurrence in _errors_of_calls(simulation, undisturbed)]:
-        yield f"undisturbed, {listed(raised)}; it is made again, and what that attempt skips is not checked"
+        yield f"without faults, {listed(raised)}; the call is retried, and what the retry skips is not checked"
     if logged := [occurrence.text for occurrence in undisturbed.recording.noted("logs")]:
-        yield f"undisturbed, the code logs an error: {listed(logged)}"
+        yield f"without faults, the code logs an error: {listed(logged)}"
 
 
 def _bulk(steps: Sequence[FaultBoundary], ignored: Sequence[str]) -> Iterator[str]:
@@ -82,7 +82,7 @@ def _bulk(steps: Sequence[FaultBoundary], ignored: Sequence[str]) -> Iterator[st
     bulky = [name for name, count in counts.items() if max(len(steps) / 2, _BULK_MIN) < count < len(effects)]
     if bulky and (name := max(bulky, key=len)) not in ignored:  # the longest is the innermost folder
         hint = f"if it is an index, a cache or a log, add --ignore {shlex.quote(shown('path', name))}"
-        yield f"{counts[name]} of {len(steps)} boundaries change {shown('path', name)}; {hint}"
+        yield f"{counts[name]} of {len(steps)} fault points change {shown('path', name)}; {hint}"
 
 
 def _errors_of_calls(simulation: CheckerSimulation, undisturbed: SimulatedRunResult) -> list[RunTimelineEvent]:
@@ -103,12 +103,12 @@ def _idle_items(simulation: CheckerSimulation, recording: FaultInjectingRunRecor
         calls = [user_code.label(number) for number in range(1, len(user_code.messages) + 1)]
         for name in calls if working.intersection(calls) else ():
             if name not in working:
-                yield f"undisturbed, {name} changes nothing, so little is tried with it"
+                yield f"without faults, {name} changes nothing, so it has few fault points to try"
     handled = {occurrence.message for occurrence in recording.noted("ran")} | {name for _, name in recording.given_up}
     handled |= {b.message for b in recording.boundaries if b.kind is FaultPointKind.POLL}
     kinds = set(map(kind_of_message, handled))
     if handled and (idle := [kind for kind in simulation.database.given_types if kind not in kinds]):
-        yield f"no handler gets {listed(idle)} of the case, so nothing is checked for that"
+        yield f"no handler gets {listed(idle)} from the case, so nothing is checked for those events"
 
 
 def closing_notes(simulation: CheckerSimulation) -> Iterator[str]:
@@ -119,11 +119,11 @@ def closing_notes(simulation: CheckerSimulation) -> Iterator[str]:
         if name not in simulation.ignored:
             yield f"{name} is ignored, but no table, column, call or file has that name; write it as a finding does"
     if simulation.littered:
-        yield f"files that the code leaves in {listed(simulation.littered)} under names of tempfile are not compared"
+        yield f"files that the code leaves in {listed(simulation.littered)} with names generated by tempfile are not compared"
     if unrelated := simulation.guard.unrelated:
         yield (
             f"refused in a library's thread that ran before the check began: {listed(unrelated)}. If a handler gives that "
-            f"library work, put recorded(...) around a stand-in for it"
+            "library work, wrap a stand-in for the library in recorded(...)"
         )
 
 
@@ -157,26 +157,26 @@ def not_tried(
     if jobs := [consumer.name for consumer, _ in idle if consumer.schedule is not None]:
         yield f"jobs that the case does not return ({listed(jobs)})"
     if simulation.then is not None:
-        yield "faults within the function of --then, where a crash may repeat a call"
+        yield "faults within the --then function, where a crash may repeat a call"
     if simulation.jobs:
         yield "a job at the same time as a handler"
     if user_code is not None and user_code.is_loop:
         yield "two loops at once"
     elif user_code is not None and len(user_code.messages) == 1:
-        yield "two different calls at once (give a second one)"
+        yield "two different calls at once (add a second call)"
     elif not met and not moot:
         yield "two messages at once (they need different keys or consumers, and a read or a call)"
     if user_code is not None and not user_code.is_loop and len(user_code.messages) > 1:
         yield "calls in another order"
     calls = [b.call for b in recording.boundaries if b.kind is FaultPointKind.CALL and b.call is not None]
     if queued := [call.name for call in calls if call.effect is DuplicateCallCountMode.ONCE]:
-        yield f"the receivers of {listed(queued)}, which may get copies"
+        yield f"the receivers of {listed(queued)}, which may get duplicates"
     if any(call.effect not in (DuplicateCallCountMode.ONCE, DuplicateCallCountMode.FILE) for call in calls):
-        yield "other answers from outside, such as a refusal"
+        yield "other responses from external systems, such as a rejection"
     if open_ := [b.call.name for b in between_commits(recording) if b.call is not None and b.call.task is None]:
         yield f"whether {listed(open_)} comes too early, since there are commits before and after it"
     if any(call.name.endswith(".incr") and call.effect is DuplicateCallCountMode.NONE for call in calls):
-        yield "counters in the cache, which a retry raises again"
+        yield "counters in the cache, which a retry increments again"
     if (
         moot
         and any(b.kind is FaultPointKind.SQL for b in recording.boundaries)
@@ -185,18 +185,20 @@ def not_tried(
         way = "use --database with" if simulation.project is None else "let the code connect to"
         yield f"races between transactions, which SQLite runs one at a time ({way} PostgreSQL)"
     if stalled:
-        yield "two at once behind a lock outside of the database, such as a threading.Lock, which stops no other process"
+        yield (
+            "concurrent runs behind a lock outside the database, such as a threading.Lock, which does not stop other processes"
+        )
     columns = references.undisturbed.saved_state.columns
     if varying := [f"{table}.{columns[table][place]}" for table, place in sorted(references.masks.varying)]:
         yield f"the values of {listed(varying)}, which differ from run to run (an invariant can judge them)"
     if ignored := [name for name in simulation.ignore if name in simulation.ignored]:
         yield f"what is ignored ({listed(ignored)})"
     if endless := [occurrence.text for occurrence in recording.noted(ENDLESS)]:
-        yield f"more than {GENERATIONS_MAX} timers in a row of which each sets the next ({listed(endless)})"
+        yield f"more than {GENERATIONS_MAX} timers in a row, each set by the previous timer ({listed(endless)})"
     if depth == 1:
         yield "two faults in one run (--depth 2)"
     if simulation.invariant is None:
         if any(b.users and touches_timer(b.text) for b in recording.boundaries):
             yield "whether the result is right if a timer fires just before it is cancelled or moved (invariant=)"
-        yield "whether the undisturbed result is right (invariant=)"
+        yield "whether the result without faults is right (invariant=)"
     yield "other data"

@@ -29,8 +29,8 @@ _ID_OF_A_REQUEST = (
     "record no id for a request that you refuse"
 )
 _ROW_FOR_EACH = (
-    ". Give each recipient a row: then a bad address holds up no other, and a crash repeats one mail at most. If one mail has "
-    "several recipients, keep them all in its To header"
+    ". Give each recipient a row: then a bad address does not delay the other mails, and a crash repeats one mail at most. If "
+    "one mail has several recipients, keep them all in its To header"
 )
 _IF_CAUGHT = ". The error comes from {}. If a library catches it, as Django's cache does, change nothing and accept the harm"
 _MORE = (HarmKind.DOUBLED, HarmKind.EXTRA)
@@ -138,14 +138,18 @@ class FunctionRecommender:
 
     def _transaction(self, locks: bool) -> str:
         places = listed(relative(b.where) for b in self._commits if b.where is not None)
-        today = f"; today it commits {len(self._commits)} times, in {places}" if len(self._commits) > 1 else ""
+        today = f"; the code currently commits {len(self._commits)} times, in {places}" if len(self._commits) > 1 else ""
         whole, lock = (choose_remedy(cause, self._traits) for cause in (FindingCause.OTHER_TRANSACTION, FindingCause.RACE))
         if locks and Trait.SQLALCHEMY in self._traits:
             return f"{whole}{today}; {lock}"
         return (lock if locks else whole) + today
 
     def _mark(self) -> str:
-        source = _ID_OF_A_REQUEST if self._is_request else "Make the id of the arguments, so that only a repeat has the same"
+        source = (
+            _ID_OF_A_REQUEST
+            if self._is_request
+            else ("Derive the id from the arguments, so that only a repeat has the same id")
+        )
         return (
             f"{choose_remedy(FindingCause.NO_MARK, self._traits)}. {source}. If a repeat is meant to take effect again, change "
             f"nothing yet, and check with --repeat-is-new"

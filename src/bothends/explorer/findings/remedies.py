@@ -26,7 +26,8 @@ _ONCE_KEY = (
 _OWN_KEY = 'derive a key from the message\'s id: `gateway.charge(order, idempotency_key=f"charge-{id}")`'
 _SAME_KEY = "a key that is the same in every attempt"
 _INBOX = (
-    'make all changes in one transaction, under `if service.inbox.add(db, "payments", id=id):`, with an id that each copy has'
+    'make all changes in one transaction, under `if service.inbox.add(db, "payments", id=id):`, with an id that all '
+    "duplicates share"
 )
 _MARK = {
     Trait.PLAIN | Trait.DJANGO: "before the changes, in their `transaction.atomic()`, record the id in a new table, and skip "
@@ -50,8 +51,8 @@ _REMEDIES: Mapping[FindingCause, Mapping[Trait, str]] = {
         f"`--baseline baseline.toml --accept '{_CALL} doubled: a mail takes no key'`",
         Trait.BATCH: _BATCH_KEY,
         Trait.ONCE: _ONCE_KEY,
-        Trait.QUEUE: "give the job an id that is the same in every attempt, by which the queue or the job drops a copy, and "
-        'name that parameter: `recorded(queue, key="job_id")`',
+        Trait.QUEUE: "give the job an id that is the same in every attempt, by which the queue or the job drops a duplicate, "
+        'and name that parameter: `recorded(queue, key="job_id")`',
         Trait.OWN | Trait.HTTP: f'send {_SAME_KEY}: `headers={{"Idempotency-Key": f"charge-{{order_id}}"}}`',
         Trait.HTTP: f'send {_SAME_KEY}: `headers={{"Idempotency-Key": f"charge-{{ctx.message.id}}"}}`',
         Trait.PLAIN: f'give {_CALL} {_SAME_KEY}: `idempotency_key=f"charge-{{order_id}}"`',
@@ -61,12 +62,12 @@ _REMEDIES: Mapping[FindingCause, Mapping[Trait, str]] = {
         Trait.BATCH: _BATCH_KEY,
         Trait.ONCE: _ONCE_KEY,
         Trait.PLAIN: 'give the call a key that is made from the arguments, such as `f"charge-{order_id}"`, in place of the '
-        "one that your code or its SDK makes anew each time",
+        "one that your code or its SDK generates each time",
         Trait.OWN: _OWN_KEY,
     },
     FindingCause.KEY_REUSED: {
         Trait.BATCH: _BATCH_KEY,
-        Trait.OWN: 'add what tells the calls apart, and stays the same in a retry: `f"refund-{id}-{number}"`',
+        Trait.OWN: 'add a value that differs between the calls and stays the same in a retry: `f"refund-{id}-{number}"`',
     },
     FindingCause.CALL_LOST: {
         Trait.PLAIN: f"call {_CALL} {_ALSO_IN_A_RETRY}",
@@ -94,8 +95,8 @@ _REMEDIES: Mapping[FindingCause, Mapping[Trait, str]] = {
     },
     FindingCause.NEW_IDENTITY: {
         Trait.BATCH: "derive it from each event's id in `ctx.messages`",
-        Trait.PLAIN: "derive it from the arguments, so that each attempt has the same",
-        Trait.OWN: "derive it from the message, so that each attempt has the same",
+        Trait.PLAIN: "derive it from the arguments, so that each attempt has the same value",
+        Trait.OWN: "derive it from the message, so that each attempt has the same value",
     },
     FindingCause.RACE: {
         Trait.DOUBLED_ROW | Trait.DJANGO: "remove duplicates, give the model a `UniqueConstraint`, and use `get_or_create`",
@@ -141,9 +142,9 @@ _REMEDIES: Mapping[FindingCause, Mapping[Trait, str]] = {
     FindingCause.SWALLOWED: {
         Trait.THREAD: "pass the thread's error on, so that the work is tried again: submit the work to a ThreadPoolExecutor, "
         "and let `future.result()` raise",
-        Trait.STATUS: "test the answer's status and let that error out, so that the work is tried again: "
+        Trait.STATUS: "check the response status and let that error propagate, so that the work is tried again: "
         "`response.raise_for_status()`, or `raise` where your client has raised it",
-        Trait.OWN: "let the error out, so that the work is tried again: end the except clause with `raise`",
+        Trait.OWN: "let the error propagate, so that the work is tried again: end the except clause with `raise`",
     },
     FindingCause.FAILS: {
         Trait.PLAIN | Trait.HTTP: "give the answer that the code expects from the server with --answer (in pytest: stand_ins=)",

@@ -34,19 +34,19 @@ _TEXT_WIDTH = 76
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One way in which the handlers are not safe, with its shortest ``story``.
+    """One way in which the handlers are not safe, with its shortest timeline in ``story``.
 
-    In ``Report.unchecked`` it is a reason why the check could not judge the code, and its ``remedy`` lets the check go on.
+    In ``Report.unchecked`` it is a reason why the check could not judge the code, and its ``remedy`` lets the check continue.
 
-    ``cause`` is the likely reason, ``consumer`` the one whose handler ran, ``faults`` what went wrong on purpose.
+    ``cause`` is the likely reason, ``consumer`` the consumer whose handler ran, and ``faults`` the injected faults.
     """
 
     cause: FindingCause
     consumer: str
     faults: tuple[tuple[Fault, FaultBoundary], ...]
-    """Empty if the undisturbed run itself is wrong."""
+    """Empty if the run is wrong even without faults."""
     where: SourceLocation | None
-    """The line of the user's code at the boundary, or the last one before it."""
+    """The line of the user's code at the fault point, or the last line before it."""
     story: tuple[FindingStoryLine, ...]
     ending: tuple[str, ...]
     """The differences at the end, one per line."""
@@ -59,7 +59,7 @@ class Finding:
     observed: tuple[ObservedHarm, ...] = field(default=(), compare=False, repr=False)
     """The same harms as objects."""
     harmed: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
-    """The tables and calls that differ at the end of the story."""
+    """The tables and calls that differ at the end of the timeline."""
     plan: tuple[str, ...] = ()
     """The steps of its function's recommendation, if that was made of several remedies."""
 
@@ -87,7 +87,7 @@ class Recommendation(NamedTuple):
 @dataclass(frozen=True, slots=True)
 class Report:
     """The result of an exploration. It is true in a condition if ``findings`` and ``unchecked`` are both empty;
-    ``str(report)`` tells them.
+    ``str(report)`` describes them.
 
     ``name`` is that of the case, ``runs`` counts all runs, ``failed`` those that ended wrong. ``depth`` and ``seed`` repeat the
     exploration. ``notes`` say what could not be judged, ``not_tried`` where a bug may remain although nothing was found.
@@ -95,7 +95,7 @@ class Report:
 
     name: str
     boundaries: int
-    """Number of boundaries in the undisturbed run."""
+    """Number of fault points in the run without faults."""
     runs: int
     failed: int
     findings: tuple[Finding, ...]
@@ -109,13 +109,13 @@ class Report:
     """Why the code, or a path through it, could not be checked: a refused call or write, code that fails or does nothing
     without any fault, a run without end, or too many rows. These say nothing about its safety."""
     accepted: tuple[BaselineFileEntry, ...] = ()
-    """The entries of the baseline, with those of their ``harms`` that have occurred. They are no findings."""
+    """The entries of the baseline, with those of their ``harms`` that have occurred. They are not findings."""
     stale: tuple[BaselineFileEntry, ...] = ()
     """The entries of the baseline, with those of their ``harms`` that no longer occur."""
     guard: Literal["kernel", "python"] = "python"
-    """What has kept the code from real systems. The kernel sees every library, Python's guard only those that it knows."""
+    """Which sandbox isolated the code. The kernel sandbox covers every library, the Python sandbox only supported libraries."""
     guard_reason: str = ""
-    """Why the kernel's guard was not in force."""
+    """Why the kernel sandbox was not in use."""
     states: int | None = None
     """For a saga, the number of states that were visited."""
 
@@ -148,19 +148,19 @@ def as_text(report: Report, *, full: bool = False) -> str:
 
 def guard_line(report: Report) -> str:
     if report.guard == "kernel":
-        return "guard: the kernel"
+        return "sandbox: in use, enforced by the kernel"
     why = f" ({report.guard_reason})" if report.guard_reason else ""
-    return f"guard: Python only, so a library in C may have reached real systems{why}"
+    return f"sandbox: Python only, so a C library may have reached real systems{why}"
 
 
 def summary(report: Report) -> str:
-    """Returns the one-line summary of a report, such as ``shop: 0 findings (54 boundaries, 98 runs)``."""
+    """Returns the one-line summary of a report, such as ``shop: 0 findings (54 fault points, 98 runs)``."""
     outcome = _counted(len(report.findings), "finding")
     if report.unchecked:
         outcome = f"{outcome}, and could not check everything" if report.findings else "could not check"
     if report.accepted:
         outcome += f", {len(report.accepted)} accepted"
-    how = f"{report.boundaries} boundaries, {report.runs} runs, depth {report.depth}, seed {report.seed}"
+    how = f"{report.boundaries} fault points, {report.runs} runs, depth {report.depth}, seed {report.seed}"
     if report.states is not None:
         how = f"a saga: {_counted(report.states, 'state')}, {_counted(report.runs, 'run')}"
     cut = "" if report.complete else "; the budget was used up before everything was tried"
@@ -178,7 +178,7 @@ def total(name: str, reports: Sequence[Report]) -> str:
         results.append(f"could not check {unchecked} of {cases}")
     if accepted := sum(len(report.accepted) for report in reports):
         results.append(f"{accepted} accepted")
-    work = f"{sum(report.boundaries for report in reports)} boundaries, {sum(report.runs for report in reports)} runs"
+    work = f"{sum(report.boundaries for report in reports)} fault points, {sum(report.runs for report in reports)} runs"
     return f"{name}: {', '.join(results)}, {work}"
 
 
@@ -205,7 +205,7 @@ def harms_to_show(finding: Finding, full: bool) -> Sequence[str]:
     undone = [harm for harm in finding.observed if harm.how is HarmKind.UNDONE and not full]
     parts = {str(part) for part in undone if any(set(part.tables) < set(whole.tables) for whole in undone)}
     shown = [harm for harm in finding.harms if harm not in parts]
-    return shown + [f"{len(parts)} more, in which less is left undone (--full-story prints all)"] * bool(parts)
+    return shown + [f"{len(parts)} more, where only part of this work is missing (--full-story prints all)"] * bool(parts)
 
 
 def advice_of(report: Report) -> Iterator[tuple[str, Sequence[str]]]:
@@ -215,7 +215,11 @@ def advice_of(report: Report) -> Iterator[tuple[str, Sequence[str]]]:
         yield f"recommendation for {which}" if len(report.findings) > 1 else "recommendation", steps
     for number, finding in enumerate(report.findings, 1):
         if not any(number in recommendation.findings for recommendation in report.recommendations):
-            why = finding.remedy if finding.cause is FindingCause.OTHER else "apply the one above first, and check again"
+            why = (
+                finding.remedy
+                if finding.cause is FindingCause.OTHER
+                else ("apply the recommendation above first, and check again")
+            )
             yield f"no recommendation for finding {number}", [why]
 
 

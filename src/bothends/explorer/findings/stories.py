@@ -46,7 +46,7 @@ class _StoryWords(NamedTuple):
     process: str = WORKER
     confirms: str = "acknowledges"
     loses: str = "the acknowledgement is lost: the broker delivers again"
-    repeats: str = "delivers again what was not acknowledged"
+    repeats: str = "redelivers the unacknowledged messages"
 
 
 _WORDS = {
@@ -65,12 +65,12 @@ _FAULT_TEXTS = {
     Fault.TIMES_OUT: "this times out, and did not happen",
     Fault.STATUS_503: "this is answered with status 503, and did not happen",
     Fault.STATUS_504: "this happens, but a proxy answers with status 504",
-    Fault.DUPLICATE: "a second copy of it comes",
-    Fault.DELAYED_COPY: "a second copy of it is on its way, and comes late",
+    Fault.DUPLICATE: "a duplicate of it arrives",
+    Fault.DELAYED_COPY: "a duplicate of it is on its way, and arrives late",
     Fault.UNREADABLE: "its body is neither JSON nor text",
     Fault.TIMER: "the timer commits the offset now, and then the process dies",
-    Fault.MEETS: "before it goes on, a second one begins",
-    Fault.CRASH_MEETS: "the process dies here, after this is done; another one comes before the retry",
+    Fault.MEETS: "before it continues, a concurrent run begins",
+    Fault.CRASH_MEETS: "the process dies here, after this is done; another run happens before the retry",
     Fault.CRASH_FOR_A_DAY: "the process dies here, after this is done, and is down until the next day",
     Fault.OVERTAKEN: "it is held back, and later versions of its key come first",
     Fault.LATE: "its run begins after midnight, just before the next one",
@@ -218,7 +218,7 @@ def _of_boundary(
     fault = plan.get(boundary.number)
     actor = _actor(boundary)
     text = f"{words.confirms} {boundary.text}" if boundary.kind is FaultPointKind.ACK else _text(boundary)
-    is_struck = fault is not None and (fault is not Fault.MEETS or text != "keeps its books")
+    is_struck = fault is not None and (fault is not Fault.MEETS or text != "updates internal tables")
     if text is not None and (is_struck or _is_shown(boundary, about)):
         yield FindingStoryLine(actor, text, boundary.where, "again" if repeated else "step", boundary)
     if fault is not None:
@@ -248,7 +248,7 @@ def _is_shown(boundary: FaultBoundary, about: set[tuple[str, str]]) -> bool:
     if boundary.users and is_housekeeping(boundary.text):
         return False
     if boundary.users:
-        return _text(boundary) not in ("keeps its books", "registers the consumer", "asks the inbox")
+        return _text(boundary) not in ("updates internal tables", "registers the consumer", "checks the inbox")
     return describe_statement(boundary.text, users=False) in _SHOWN_STATEMENTS
 
 
@@ -257,9 +257,9 @@ _SHOWN_STATEMENTS = frozenset(
         "writes the inbox row",
         "parks the message",
         "writes a dead letter",
-        "notes that the outside call begins",
-        "keeps the result of the outside call",
-        "notes how the outside call ended",
+        "records the start of the external call",
+        "stores the result of the external call",
+        "records the outcome of the external call",
     }
 )
 
@@ -344,7 +344,7 @@ def _describe_files(difference: TableDifference) -> list[str]:
         elif does and does[0] == DELETED:
             state = "was deleted, and should be there"
         elif should and does:
-            state = f"has {does[1]} lines instead of {should[1]}" if does[1] != should[1] else "has other content"
+            state = f"has {does[1]} lines instead of {should[1]}" if does[1] != should[1] else "has different content"
         else:
             state = "is missing" if should else "is one too many"
         lines.append(f"the file {shown('path', path)} {state}")

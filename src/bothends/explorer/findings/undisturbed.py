@@ -27,16 +27,16 @@ _REFUSED = {
     SideEffectKind.LASTS: FindingCause.LASTING_THREAD,
 }
 _FAKE = (
-    "the check copies one database, and has no stand-in for this; check the function in pytest, with recorded(...) around a "
-    "fake in its place"
+    "the check copies one database, and has no stand-in for this; check the function in pytest, with a fake wrapped in "
+    "recorded(...)"
 )
 _PLAIN = {
     SideEffectKind.CALL: _FAKE,
     SideEffectKind.WRITE: _FAKE,
     SideEffectKind.LEFT: "wait for it before the function returns",
 }
-_ONLY_AFTER_A_FAULT = "only a fault leads there; the runs that did not get there were checked"
-_END_THE_CHAIN = "give the case data with which the chain ends after a few events"
+_ONLY_AFTER_A_FAULT = "this only happens after a fault; the runs in which it did not happen were checked"
+_END_THE_CHAIN = "change the case's data so that the chain ends after a few events"
 _EARLY = {
     CommitDependentCallKind.TASK: "the task can start before the commit, and not find its rows",
     CommitDependentCallKind.EVICTION: "a reader can fill the cache with the old value before the commit, and that value stays",
@@ -111,7 +111,7 @@ def wrong_calls(recording: FaultInjectingRunRecorder, cleared: Set[str]) -> Iter
     are tasks that were run early without harm."""
     for first, second in same_keys(recording):
         assert second.call is not None
-        summary = f"{second.text} has the key {second.call.key!r}, as {first.text} had"
+        summary = f"{second.text} has the key {second.call.key!r}, which {first.text} already used"
         finding = _finding_for_call(FindingCause.KEY_REUSED, recording, second, "this key was used before", summary)
         yield finding, ObservedHarm((f"call {second.call.name}",), "", HarmKind.LOST, HarmTriggerKind.REUSED_KEY)
     for b in too_early(recording):

@@ -154,7 +154,7 @@ def without_programs(notes: list[str]) -> Iterator[None]:
     def call(args: _Command, *_: object, **__: object) -> int:
         words = str(args).split() if isinstance(args, str | os.PathLike) else args
         program = os.path.basename(str(words[0])) if words else ""  # its arguments may be secret
-        note = f"the application runs {program} when it starts, which the check takes to succeed without output"
+        note = f"the application runs {program} when it starts, and the check assumes that this program succeeds without output"
         if note not in notes:
             notes.append(note)
         return 0

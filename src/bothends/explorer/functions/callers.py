@@ -20,7 +20,7 @@ from bothends.explorer.functions.plain_caller import CheckerFunctionCaller
 from bothends.explorer.functions.samples import SampleCallArguments, SampleHttpRequest, sample_of
 from bothends.explorer.functions.web import WsgiCaller, application_of, protocol_of
 
-_RUN_AGAIN = "after a crash or an error the check runs the task again; see whether your backend does"
+_RUN_AGAIN = "after a crash or an error the check runs the task again; verify that your task backend does so too"
 
 
 def is_code(value: object) -> bool:
@@ -33,7 +33,7 @@ def caller_of(code: Any, calls: Sequence[object]) -> CheckerFunctionCaller:
     if isinstance(code, CheckerFunctionCaller):
         return code
     if isinstance(calls, str):
-        raise ConfigError(f"the calls are a list; write [{calls!r}]")
+        raise ConfigError(f"the calls must be a list; write [{calls!r}]")
     samples: list[object] = [sample_of(call) for call in calls or [()]]
     # The arguments of a partial may be connections.
     if isinstance(code, partial) and all(isinstance(sample, SampleCallArguments) for sample in samples):
@@ -68,7 +68,7 @@ def _declared_name(task: object) -> str:
 
 def _web_caller(code: Any, samples: list[object]) -> CheckerFunctionCaller:
     if not all(isinstance(sample, SampleHttpRequest) for sample in samples):
-        raise ConfigError("each call of a view or a route is a request, such as 'POST /pay card=1'")
+        raise ConfigError("each call of a view or a route must be a request, such as 'POST /pay card=1'")
     if protocol_of(code):
         app = code
     elif (owner := class_of(code)) is not None:
@@ -92,7 +92,7 @@ class CeleryTaskTestCaller(CheckerFunctionCaller):
         super().__init__(task, samples)
         self.acknowledges_first = not task.acks_late
         self.late_remedy = (
-            "give the task `acks_late=True, reject_on_worker_lost=True`, so that it comes again after a crash; then check "
+            "give the task `acks_late=True, reject_on_worker_lost=True`, so that it is redelivered after a crash; then check "
             "again that it can run twice"
         )
         self.may_be_periodic = all(
@@ -101,9 +101,7 @@ class CeleryTaskTestCaller(CheckerFunctionCaller):
         if task.acks_late and not task.reject_on_worker_lost:
             self.notes.append("without reject_on_worker_lost=True, Celery drops a task if only its own process is killed")
         if not issubclass(Exception, tuple(getattr(task, "autoretry_for", None) or ())):
-            self.notes.append(
-                "the check runs the task again after an error that leaves it; Celery would leave that to a person"
-            )
+            self.notes.append("the check runs the task again after an unhandled error; Celery would not retry it automatically")
 
     @property
     def written(self) -> Any:
@@ -157,7 +155,7 @@ class FastStreamTestCaller(CheckerFunctionCaller):
             policy = self._subscriber.ack_policy.name
         except (AttributeError, IndexError) as error:
             raise ConfigError(
-                "this is no subscriber of FastStream 0.6 or 0.7; name a function under @broker.subscriber, or one that it calls"
+                "this is not a FastStream 0.6 or 0.7 subscriber; name a function under @broker.subscriber, or one that it calls"
             ) from error
         class_names = {cls.__name__ for cls in type(self._subscriber).__mro__}
         is_fleeting = not class_names.isdisjoint({"ChannelSubscriber", "_ListHandlerMixin", "ListSubscriber", "CoreSubscriber"})

@@ -51,8 +51,8 @@ def explaining(act: str) -> Iterator[None]:
         line = f" at {relpath(user_frames[-1].filename)}:{user_frames[-1].lineno}" if user_frames else ""
         text = " ".join(str(error).replace(";", ",").split())
         raise ConfigError(
-            f"{act} raises {type(error).__name__}{line}: {text}; run the check with the environment variables and in the "
-            f"folder with which the application starts"
+            f"{act} raises {type(error).__name__}{line}: {text}; run the check with the same environment variables and "
+            "working directory as the application"
         ) from error
 
 

@@ -115,7 +115,7 @@ class CheckerFunctionCaller(StandaloneUserCode):
         if has_failed or not self.entry.is_awaited:
             return None
         return UnreachedCodeReason(
-            f"the body of {self.name} never ran: what wraps it has skipped it, or has only queued it",
+            f"the body of {self.name} never ran: a wrapper skipped it, or only queued it",
             "give arguments and settings with which it runs, or name a function that calls the body itself",
         )
 

@@ -200,7 +200,7 @@ class CheckerProjectAdapter:
             SideEffectKind.WRITE,
             "a connection that was open before the check, and leads to your own database,",
             "the check replaces synchronous connections and sessions that are arguments, globals, or attributes of your own "
-            "classes; keep it there, or connect in the function",
+            "classes; keep the connection in one of those places, or connect in the function",
         )
 
     def _stop(self) -> NoReturn:
@@ -209,8 +209,8 @@ class CheckerProjectAdapter:
     def _refuse(self, driver: str) -> NoReturn:
         self.scene.guard.refuse(
             SideEffectKind.CALL,
-            f"a connection by {driver}",
-            "the check can copy SQLite, and PostgreSQL behind psycopg 3 or SQLAlchemy; give the code one of these",
+            f"a connection through {driver}",
+            "the check can copy SQLite, and PostgreSQL behind psycopg 3 or SQLAlchemy; configure the code with one of these",
         )
 
     @contextmanager
@@ -253,7 +253,7 @@ class CheckerProjectAdapter:
         ):
             yield f"stand-ins answer {', '.join(list(names)[:_NAMES_MAX])}"
         if fields := list(self.servers.asked)[:_NAMES_MAX]:
-            yield f"their answers have made-up values for {', '.join(fields)}; --answer gives real ones"
+            yield f"their answers have made-up values for {', '.join(fields)}; set real values with --answer"
         yield from self.caller_notes
 
 
@@ -288,7 +288,7 @@ class PriorConnectionBlocker:
         )
         if any(not connection.closed for connection in unwatched):
             raise ConfigError(
-                "a connection of psycopg2 is open, and the check could not keep it from changing your database; connect with "
+                "a psycopg2 connection is open, and the check could not keep it from changing your database; connect with "
                 "psycopg 3 or through SQLAlchemy"
             )
         wrapped = {id(instance._connection) for instance in objects if has_class(instance, "aiosqlite", "Connection")}

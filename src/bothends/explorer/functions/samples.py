@@ -73,7 +73,7 @@ def _multipart(fields: str) -> bytes:
         if value.startswith("@"):
             path = Path(value[1:])
             if not path.is_file() or path.stat().st_size > _UPLOAD_MAX:
-                raise ConfigError(f"{name}={value} is no file of at most {_UPLOAD_MAX:,} bytes; name a small sample file")
+                raise ConfigError(f"{name}={value} is not a file of at most {_UPLOAD_MAX:,} bytes; name a small sample file")
             head += f'; filename="{quote(path.name)}"\r\nContent-Type: {guess_type(path)[0] or "application/octet-stream"}'
             content = path.read_bytes()
         body += f"{head}\r\n\r\n".encode() + content + b"\r\n"
@@ -89,7 +89,7 @@ def parsed(
     try:
         call = _JsonLiteralTransformer().visit(ast.parse(f"f({text.strip()}\n)", mode="eval")).body
         if not isinstance(call, ast.Call) or not isinstance(call.func, ast.Name):
-            raise ValueError("these are no arguments")
+            raise ValueError("these are not arguments")
         if any(not keyword.arg for keyword in call.keywords):
             raise ValueError("each named argument needs its name")
         try:
@@ -99,13 +99,13 @@ def parsed(
             return CompiledCliCallArguments(text, call, module)
     except NameError as error:
         raise ConfigError(
-            f"{option} {text!r}: {module.__name__} does not know {error}; put text in quotes of its own, as in "
-            f"\"7, reason='late'\", and write a class with its module, as in shop.models.Order"
+            f"{option} {text!r}: {module.__name__} does not define {error}; put each string in its own quotes, as in "
+            "\"7, reason='late'\", and write a class with its module, as in shop.models.Order"
         ) from error
     except (SyntaxError, TypeError, ValueError, RecursionError, MemoryError) as error:
         raise ConfigError(
             f"{option} {text!r} is neither a request, such as 'POST /pay card=1', nor arguments in Python, such as "
-            f"\"7, reason='late'\"; put text in quotes of its own"
+            "\"7, reason='late'\"; put each string in its own quotes"
         ) from error
 
 

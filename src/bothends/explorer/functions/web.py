@@ -29,7 +29,7 @@ from bothends.explorer.world.outside import shown
 from bothends.explorer.world.workers import defined_at
 from bothends.testing.guard import SourceLocation, is_user_file
 
-_DIFFERS = "after an error, an answer that differs from the usual one is taken for a refusal"
+_DIFFERS = "after an error, a response that differs from the usual response is treated as a refusal"
 _BODY_MAX = 200_000
 _MARKUP = re.compile(r"<(script|style|title|nav)[\s>].*?(</\1>|\Z)|<[^<>]*>", re.DOTALL | re.IGNORECASE)
 _MAIN = re.compile(r"<h1|<\w+ [^<>]*\b(alert|error|flash)", re.IGNORECASE)
@@ -252,7 +252,7 @@ class WsgiCaller(WebAppCaller):
     def __init__(self, code: Any, samples: list[object], app: Any) -> None:
         super().__init__(code, samples, app)
         self.late_remedy = (
-            "do the work and commit before `return`: what runs when the response is closed comes after the answer"
+            "do the work and commit before `return`: code that runs when the response is closed runs after the response is sent"
         )
 
     @property

@@ -24,7 +24,7 @@ from bothends.testing.clients import opened_client
 from bothends.testing.guard import SideEffectGuardForTests, SideEffectKind
 from bothends.testing.patches import replacing
 
-_INSTEAD = "move the work for one message into a function, and check that one with calls="
+_INSTEAD = "move the work for one message into a function, and check that function with calls="
 
 
 @contextmanager
@@ -43,7 +43,7 @@ def standing_in(
     def running() -> UserConsumerRunner:
         run = current()
         if run is None or not run.is_running:
-            guard.refuse(SideEffectKind.CALL, "a Kafka client of the handler's own", "publish with ctx.emit(event)")
+            guard.refuse(SideEffectKind.CALL, "the handler's own Kafka client", "publish with ctx.emit(event)")
         return run
 
     bound = {"_running": staticmethod(running)}
@@ -60,7 +60,9 @@ def standing_in(
                 elif class_name == "Producer":
                     put(module, name, producer())
                 elif class_name == "Consumer" and code.is_loop:
-                    raise ConfigError(f"{module.__name__}.{name} is a Consumer that is made at import; make it in {code.name}")
+                    raise ConfigError(
+                        f"{module.__name__}.{name} is a Consumer that is created at import time; create it in {code.name}"
+                    )
         yield
 
 

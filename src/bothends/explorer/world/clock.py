@@ -156,7 +156,7 @@ def installed(
     keep the real ``time`` and ``os.urandom``. ``asyncio.sleep`` calls ``pause``. Raises RuntimeError if another exploration is
     running."""
     if not _BUSY.acquire(blocking=False):
-        raise RuntimeError("an exploration runs in this process already; run one after another")
+        raise RuntimeError("an exploration is already running in this process; run explorations one at a time")
     undo: list[Callable[[], None]] = []
 
     def put(owner: Any, name: str, value: Any) -> None:

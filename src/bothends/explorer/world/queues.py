@@ -81,7 +81,9 @@ def _queue(name: str, arguments: _Shown, run: Callable[[], object] | None, delay
     call = RecordedExternalCall(
         f"{name.rpartition('.')[2]}.delay", None, arguments, False, effect=DuplicateCallCountMode.ONCE, role=role, task=run
     )
-    make_call(replace(call, delay_s=max(delay_s, 0.0), obstacle="its body is elsewhere" if run is None else obstacle))
+    make_call(
+        replace(call, delay_s=max(delay_s, 0.0), obstacle="its code is not available to the check" if run is None else obstacle)
+    )
 
 
 def _delivered(arguments: _Arguments, send: Callable[[_Arguments], Any]) -> tuple[_Arguments, str]:

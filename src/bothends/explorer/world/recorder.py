@@ -212,7 +212,7 @@ class FaultInjectingRunRecorder:
         self.take_turns()
         number = len(self.boundaries)
         if number >= self.most:
-            raise EndlessRun(f"a run of this case passes more than {self.most} boundaries; give it fewer events")
+            raise EndlessRun(f"a run of this case has more than {self.most} fault points; give the case fewer events")
         is_task = call is not None and call.task is not None
         where = self._where() if is_task or (self._detailed and users) else None
         boundary = FaultBoundary(

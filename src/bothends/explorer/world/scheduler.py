@@ -141,7 +141,7 @@ class DeterministicScheduler:
                 self._waits += 1
             if self._waits > WAITS_MAX:
                 self.error = self.error or EndlessRun(
-                    f"the code has waited {WAITS_MAX:,} times, for a thread that does not answer"
+                    f"the code has waited {WAITS_MAX:,} times, for a thread that does not respond"
                 )
             self._leave(actor)
             self._queue.append(actor)
@@ -224,7 +224,7 @@ class DeterministicScheduler:
         wait = actor.wait
         if wait is None or self._due_s(actor) == math.inf:
             if self._has_others and not running and not self._is_ending and not self._unscheduled_threads_work(is_patient=True):
-                self.error = EndlessRun("the code waits for ever, for a thread that has ended or waits too")
+                self.error = EndlessRun("the code waits forever for a thread that has ended or is also waiting")
             return None
         waited_s = perf_counter() - wait.began_s
         if wait.until is ThreadWaitTimeoutKind.TIMEOUT:

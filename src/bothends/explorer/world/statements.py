@@ -42,30 +42,30 @@ _OURS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
         (r"^insert into \S*inbox\b", "writes the inbox row"),
         (r"^insert into \S*timers\b", _SETS),
         (r"^(with gone as \()?delete from \S*timers\b", _CANCELS),
-        (r"^insert into \S*runs\b", "notes that it begins with the message"),
-        (r"^delete from \S*runs\b", "takes its start marker back"),
+        (r"^insert into \S*runs\b", "writes a start marker for the message"),
+        (r"^delete from \S*runs\b", "deletes its start marker"),
         (r"^insert into \S*outbox\b", "writes the event into the outbox"),
-        (r"^delete from \S*outbox\b", "notes that the broker has confirmed"),
+        (r"^delete from \S*outbox\b", "records the broker's confirmation"),
         (r"\bfrom \S*outbox\b", "reads the outbox"),
-        (r"^insert into \S*relay_progress\b", "notes what it has published"),
+        (r"^insert into \S*relay_progress\b", "records what it has published"),
         (r"^insert into \S*sequences\b", "reads the entity's version"),
         (r"^update \S*sequences\b", "stores the entity's version"),
         (r"^update \S*blocked_keys\b.*'gap'", "wakes the entity's next version"),
         (r"^insert into \S*parked\b", "parks the message"),
         (r"^insert into \S*blocked_keys\b", "makes the key wait"),
         (r"^insert into \S*dead_letters\b", "writes a dead letter"),
-        (r"^insert into \S*effects\b", "notes that the outside call begins"),
-        (r"^update \S*effects\b.*'completed'", "keeps the result of the outside call"),
-        (r"^update \S*effects\b", "notes how the outside call ended"),
-        (r"\bfrom \S*effects\b", "looks for the result of the outside call"),
-        (r"^(insert into|update) \S*outages\b", "notes whether the other system answers"),
-        (r"\bjoin \S*outages\b", "asks whether the other system is down"),
+        (r"^insert into \S*effects\b", "records the start of the external call"),
+        (r"^update \S*effects\b.*'completed'", "stores the result of the external call"),
+        (r"^update \S*effects\b", "records the outcome of the external call"),
+        (r"\bfrom \S*effects\b", "looks up the result of the external call"),
+        (r"^(insert into|update) \S*outages\b", "records whether the other system responds"),
+        (r"\bjoin \S*outages\b", "checks whether the other system is down"),
         (r"^(insert into|update) \S*consumers\b", "registers the consumer"),
-        (r"^update \S*blocked_keys\b", "takes a key whose time has come"),
+        (r"^update \S*blocked_keys\b", "claims a key whose retry is due"),
         (r"^delete from \S*blocked_keys\b", "frees the key"),
-        (r"^delete from \S*parked\b", "takes the message out of the parked ones"),
-        (r"\bfrom \S*blocked_keys\b", "asks whether the key waits"),
-        (r"\bfrom \S*inbox\b", "asks the inbox"),
+        (r"^delete from \S*parked\b", "removes the parked message"),
+        (r"\bfrom \S*blocked_keys\b", "checks whether the key is blocked"),
+        (r"\bfrom \S*inbox\b", "checks the inbox"),
     )
 )
 
@@ -128,7 +128,7 @@ def describe_statement(text: str, *, users: bool) -> str:
         for pattern, words in _OURS:
             if pattern.search(plain):
                 return words
-        return "keeps its books"
+        return "updates internal tables"
     if "savepoint" in plain[:25].lower():
         plain = _SAVEPOINT.sub("", plain).rstrip()
     if len(plain) > _TEXT_MAX:

@@ -114,7 +114,7 @@ class _StopRelayWhenIdleEvent(threading.Event):
     def is_set(self) -> bool:
         self._looks += 1
         if self._looks > self.LOOKS_MAX:
-            raise EndlessRun("the outbox does not get empty: is a topic refused, or does an event come back for ever?")
+            raise EndlessRun("the outbox never becomes empty: is a topic rejected, or is an event emitted in an endless loop?")
         return self._idle()
 
     def wait(self, timeout: float | None = None) -> bool:
@@ -312,7 +312,7 @@ class SimulatedConsumer:
         late, self.late = self.late, []
         self.held.clear()
         self.waiting.extend(late)
-        self._recording.note("waits", "what was held back comes now")
+        self._recording.note("waits", "the delayed messages arrive now")
         return True
 
     def _take(self) -> None:
@@ -405,9 +405,9 @@ class SimulatedConsumer:
             except Exception as error:
                 if not is_outage(error):
                     raise
-                self._recording.note("waits", "the database was away; the work is done again")
+                self._recording.note("waits", "the database was unavailable; the work is retried")
                 self._clock.forward(_PAUSE_S)
-        raise EndlessRun(f"{self.consumer.name}: a batch does not get through")
+        raise EndlessRun(f"{self.consumer.name}: a batch never completes")
 
     def _watched(self, commands: Commands[None]) -> Commands[None]:
         """Passes on ``commands``, and tells the recording which message is being handled while its handler runs."""

@@ -40,8 +40,8 @@ from bothends.testing.patches import replacing
 T = TypeVar("T")
 
 _ADVICE = (
-    "only the kernel saw this, so nothing could stand in; put it into a function or an object of its own, and recorded(...) "
-    "around a stand-in for that"
+    "only the kernel sandbox detected this action, so no stand-in could be used; move this action into a separate function or "
+    "object, and wrap a stand-in for that in recorded(...)"
 )
 _TEMPORARY_FOLDERS = ("/tmp", "/var/tmp", "/usr/tmp")
 """Where C libraries keep temporary files, besides the folder of ``tempfile``."""
@@ -93,7 +93,7 @@ class SeccompGuard:
     """
 
     def __init__(self) -> None:
-        self.reason = "rehearse=True adds the kernel's guard"
+        self.reason = "rehearse=True enables the kernel sandbox"
         """Why the sandbox is not active. Empty if it is active."""
         self._supervisor = 0
         self._control: int | None = None
@@ -125,7 +125,7 @@ class SeccompGuard:
         except seccomp.SeccompUnavailable as error:
             self.reason = str(error)
         except OSError as error:
-            self.reason = f"the kernel's guard cannot start: {error}"
+            self.reason = f"the kernel sandbox cannot start: {error}"
 
     def stop(self) -> None:
         """Stops the supervisor and waits for it. The process must exit next, since every filtered system call now fails."""
@@ -156,7 +156,7 @@ class SeccompGuard:
     def _install(self, pipe: tuple[int, int]) -> None:
         descriptors = unseen_descriptors()
         if len(descriptors) > _DESCRIPTORS_MAX:
-            reason = f"the kernel's guard watches at most {_DESCRIPTORS_MAX} open connections and files"
+            reason = f"the kernel sandbox supports at most {_DESCRIPTORS_MAX} open connections and files"
             raise seccomp.SeccompUnavailable(reason)
         token = ctypes.create_string_buffer(os.urandom(16))
         setup = {
@@ -178,7 +178,7 @@ class SeccompGuard:
             control.send(marshal.dumps(setup))
             if (answer := control.recv(_PIPE_BYTES).decode()) != "ready":
                 raise seccomp.SeccompUnavailable(
-                    f"the kernel's guard cannot read this process: {answer or 'its supervisor has ended'}"
+                    f"the kernel sandbox cannot read this process: {answer or 'its supervisor has ended'}"
                 )
             listener = seccomp.install(list(descriptors), control.fileno())
             try:
@@ -198,7 +198,7 @@ class SeccompGuard:
         try:
             os.write(self._control, marshal.dumps((verb, threading.get_native_id(), values or [])))
         except ConnectionError as error:
-            raise RuntimeError("the supervisor of the kernel's guard was killed, so this check has no result") from error
+            raise RuntimeError("the supervisor of the kernel sandbox was killed, so this check has no result") from error
 
     # What is allowed
 

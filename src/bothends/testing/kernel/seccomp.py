@@ -122,9 +122,9 @@ operand."""
 def check_platform() -> None:
     """Raises ``SeccompUnavailable`` unless this is a 64-bit Python on Linux with a supported architecture."""
     if sys.platform != "linux":
-        raise SeccompUnavailable("the kernel's guard needs Linux")
+        raise SeccompUnavailable("the kernel sandbox needs Linux")
     if os.uname().machine not in _MACHINES or sys.maxsize < 2**32:
-        raise SeccompUnavailable("the kernel's guard needs a 64-bit Python on x86_64 or aarch64")
+        raise SeccompUnavailable("the kernel sandbox needs a 64-bit Python on x86_64 or aarch64")
 
 
 def calls() -> dict[int, tuple[str, tuple[tuple[int | None, int], ...]]]:
@@ -165,7 +165,9 @@ def install(descriptors: Sequence[int], control: int) -> int:
             return listener
     error = ctypes.get_errno()
     reasons = {errno.EINVAL: "needs Linux 5.7 with seccomp", errno.EBUSY: "cannot run within a sandbox of the same kind"}
-    raise SeccompUnavailable(f"the kernel's guard {reasons.get(error, f'is refused: seccomp says {os.strerror(error)!r}')}")
+    raise SeccompUnavailable(
+        f"the kernel sandbox {reasons.get(error, f'was rejected: seccomp reports {os.strerror(error)!r}')}"
+    )
 
 
 def _program(descriptors: Sequence[int], control: int) -> list[_Instruction]:

@@ -112,8 +112,8 @@ class PsycopgInterceptor:
             self._scene.guard.refuse(
                 SideEffectKind.CALL,
                 f"a connection to the PostgreSQL database {params.get('dbname')!r} on {server}",
-                "an exploration touches the service's own alone, as a copy: name its URL with database=, or put recorded(...) "
-                "around a stand-in for the other one",
+                "the check only uses a copy of the service's own database: pass that database's URL as database=, or wrap a "
+                "stand-in for the other database in recorded(...)",
             )
         return make_conninfo("", **params | {"dbname": self._name})
 
@@ -204,7 +204,7 @@ class PsycopgInterceptor:
         until = time.perf_counter() + _GONE_S
         while self.ask(asked, ["{" + ",".join(map(str, pids)) + "}"]) != "0":
             if time.perf_counter() > until:  # the server is overloaded
-                raise RuntimeError(f"PostgreSQL does not end the sessions {pids} of a dead process")
+                raise RuntimeError(f"PostgreSQL did not terminate the sessions {pids} of a crashed process in time")
 
     def ask(self, text: bytes, values: list[str]) -> str:
         """Runs a query on the checker's own connection, and returns the first value of the result."""
@@ -264,8 +264,8 @@ class PsycopgInterceptor:
             self._scene.guard.refuse(
                 SideEffectKind.CALL,
                 "a connection to PostgreSQL that was opened before the exploration",
-                "it goes to your database itself; open connections where they are used, in the service's lifespan, or use "
-                "ctx.connection",
+                "that connection leads to your real database; open connections where they are used, in the service's "
+                "lifespan, or use ctx.connection",
             )
         fault = self._arrive(driver, state, text)
         is_commit = kind_of(text) is FaultPointKind.COMMIT
@@ -311,7 +311,7 @@ class PsycopgInterceptor:
             except psycopg.errors.LockNotAvailable as error:
                 if "timeout" not in str(error):  # NOWAIT
                     raise
-                recording.note("deadlock", "waits for a lock of the other one: a deadlock")
+                recording.note("deadlock", "waits for a lock that the other transaction holds: a deadlock")
                 raise psycopg.errors.DeadlockDetected("deadlock detected") from error
 
     @contextmanager
@@ -342,9 +342,9 @@ class PsycopgInterceptor:
         def connect(*_: Any, **__: Any) -> Any:
             self._scene.guard.refuse(
                 SideEffectKind.CALL,
-                f"a connection by {module}",
-                f"the explorer sees what psycopg says, not what {module} says; in an exploration open connections of your own "
-                f"with psycopg (SQLAlchemy: postgresql+psycopg://, for coroutines as well), or use the handler's",
+                f"a connection through {module}",
+                f"the check can observe psycopg, but not {module}; during the check, open your own connections with psycopg "
+                "(SQLAlchemy: postgresql+psycopg://, also for async code), or use the handler's connection",
             )
 
         return connect
@@ -370,8 +370,8 @@ def _refuse_unknown() -> None:
     missing = [name for owner, name in (_COMMANDS, *_CURSORS) if name not in vars(owner)]
     if missing:
         raise ConfigError(
-            f"the crash explorer cannot watch psycopg {psycopg.__version__}, which has no {missing[0]} any more; psycopg "
-            f"3.2 and 3.3 up to 3.3.10 work: install one of these, or explore with --database sqlite:// (database= in Python)"
+            f"the crash explorer does not support psycopg {psycopg.__version__}, which no longer has {missing[0]}; psycopg "
+            "3.2 and 3.3 up to 3.3.10 work: install one of these, or explore with --database sqlite:// (database= in Python)"
         )
 
 

@@ -48,8 +48,8 @@ def _without_force(name: str) -> tuple[str, str]:
 
 def _unavailable(error: psycopg.Error) -> StoreUnavailable:
     return StoreUnavailable(
-        f"the explorer makes and drops a database of its own on PostgreSQL, and that has failed: {error}; use a server that is "
-        f"up, has room and takes writes"
+        f"the check could not create or drop its temporary PostgreSQL database: {error}; use a server that is running, has "
+        "free space and accepts writes"
     )
 
 
@@ -91,15 +91,15 @@ class ScratchDbManager:
                     return psycopg.connect(where, autocommit=True, application_name=self.name, connect_timeout=timeout)
             except psycopg.Error as error:
                 last = error
-        raise StoreUnavailable(f"the explorer needs the PostgreSQL server of {mask(url)}: {last}") from last
+        raise StoreUnavailable(f"the check cannot connect to the PostgreSQL server of {mask(url)}: {last}") from last
 
     def _create(self, name: str, template: str) -> None:
         try:
             self._order("create database {} template {}", name, template)
         except psycopg.errors.InsufficientPrivilege as error:
             raise ConfigError(
-                "the explorer makes a database of its own on PostgreSQL, never touching yours, and this role may not: "
-                "alter role ... createdb, or give --database with the URL of a server for tests"
+                "the check creates a temporary PostgreSQL database so that yours is not changed, but this role may not create "
+                "databases: run alter role ... createdb, or pass the URL of a test server as --database"
             ) from error
         except psycopg.Error as error:
             raise _unavailable(error) from error
@@ -136,9 +136,9 @@ class ScratchDbManager:
             if not self._pooled:
                 raise
             raise ConfigError(
-                "the explorer copies a database of its own and ends its sessions, which fails behind a connection pooler; give "
-                "--database with the URL of a server itself, such as one for tests (database= in Python), or let a function "
-                "connect there"
+                "the check copies its temporary database and terminates that database's sessions, which fails behind a "
+                "connection pooler; pass the direct URL of a server, such as a test server, as --database (database= in "
+                "Python), or make the checked function connect directly"
             ) from error
 
     def settle(self) -> None:

@@ -111,7 +111,7 @@ def read(source: psycopg.Connection[Any] | str, left: frozenset[str]) -> UserDbC
             return _read(psycopg.Cursor(source, row_factory=tuple_row), left)
     except psycopg.Error as error:
         raise ConfigError(
-            f"the check cannot read your database: {error}; give the code a role and a database for tests"
+            f"the check cannot read your database: {error}; configure the code with a test database and a role that can read it"
         ) from error
 
 
@@ -122,7 +122,9 @@ def has_written(connection: psycopg.Connection[Any]) -> bool:
     try:
         cursor = psycopg.Cursor(connection, row_factory=tuple_row).execute("select pg_current_xact_id_if_assigned()")
     except psycopg.Error as error:
-        raise StoreUnavailable(f"a transaction that was open before the check is lost: {error}; check again") from error
+        raise StoreUnavailable(
+            f"a transaction that was open before the check was lost: {error}; run the check again"
+        ) from error
     return cursor.fetchall()[0][0] is not None
 
 

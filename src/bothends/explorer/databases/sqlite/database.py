@@ -240,7 +240,7 @@ def read(connection: sqlite3.Connection) -> UserDbCloneScript:
         return _read(cursor)
     except sqlite3.Error as error:
         raise ConfigError(
-            f"the check cannot read your SQLite database: {error}; mend that, or give the code another"
+            f"the check cannot read your SQLite database: {error}; fix that error, or configure the code with another database"
         ) from error
 
 
