@@ -177,7 +177,9 @@ class DatabaseRecordLog:
         confirmed earlier and that no outbox will publish again. A consumer that had not read them yet cannot notice the
         loss."""
         for topic in appended.leapt:
-            _log.warning("broker_failed_over", topic=topic, effect="its latest records are lost if the standby was behind")
+            _log.warning(
+                "broker_failed_over", topic=topic, effect="the topic's latest records are lost if the standby was behind"
+            )
         confirmed, lost = self._confirmed, []
         # The history changes with each failover or restore. The new server may lack records that the old one confirmed, so
         # check the remembered offsets before this append's offsets replace them.
@@ -380,7 +382,10 @@ def _contiguous_rows(
     # Offsets jump from ``follows`` to ``starts`` after a failover. A position between the two means that this consumer has read
     # records on the old server that the new one never got.
     if page.follows < offset < page.starts:
-        resume, what = page.follows, f"a failover or a restore has lost the records from {page.follows} on, which were read"
+        resume, what = (
+            page.follows,
+            f"a failover or a restore has lost the records from {page.follows} onward, which this consumer had already read",
+        )
     else:
         first = max(offset, page.starts)
         # Deliver only the rows before the first gap. The next read then begins at the gap, and reports it below.
@@ -389,7 +394,7 @@ def _contiguous_rows(
             return rows
         resume = page.rows[0][0] if page.rows else page.stops
         what = f"another program has deleted the records {first} to {resume - 1} before this consumer read them"
-    what = f"{what}. Go on with: bothends consumers reset CONSUMER --topic {topic} --partition {number} --to {resume}"
+    what = f"{what}. To continue, run: bothends consumers reset CONSUMER --topic {topic} --partition {number} --to {resume}"
     raise PositionLost(topic, number, position=offset, low=page.low, high=page.high, what=what)
 
 
@@ -410,7 +415,7 @@ class DatabaseBroker(RecordsBroker):
         settings = {name: value for name, _, value in pairs if name == _RETENTION} | options
         self._keep_s = keep_s_of(settings, url)
         if (self._keep_s or 0) > _KEEP_MAX_S:
-            raise ConfigError(f"{mask(url)}: {_RETENTION} is at most 36500; 0 keeps records for ever")
+            raise ConfigError(f"{mask(url)}: {_RETENTION} must be at most 36500; 0 keeps records forever")
         if settings:
             raise ConfigError(f"{mask(url)} has no option {min(settings)!r}; write libpq's parameters into the URL")
         libpq_query = "&".join("".join(pair) for pair in pairs if pair[0] != _RETENTION)

@@ -99,13 +99,16 @@ class SqliteLogConnection:
         except sqlite3.DatabaseError as error:
             code = getattr(error, "sqlite_errorcode", 0) & 0xFF
             if code in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED):
-                reason, text = "locked", "another process holds the write lock; this goes on by itself when it is released"
+                reason, text = (
+                    "locked",
+                    "another process holds the write lock; work resumes automatically when the lock is released",
+                )
             elif code == sqlite3.SQLITE_FULL:
                 reason, text = "disk_full", "the disk is full; free some space"
             elif code in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB):
-                reason, text = "corrupt", "the file is damaged or no log; restore it or name another one"
+                reason, text = "corrupt", "the file is damaged or is not a broker log; restore it or use another file"
             elif isinstance(error, sqlite3.OperationalError):
-                reason, text = "unavailable", "check that the folder exists and may be written"
+                reason, text = "unavailable", "check that the folder exists and is writable"
             else:
                 raise
             raise PublishError(f"the log {self.path!r}: {error}; {text}", blame=Blame.BROKER, reason=reason) from error
@@ -422,7 +425,7 @@ class EmbeddedBroker(LogBroker):
         settings = dict(parse_qsl(parts.query)) | options
         self._path = unquote(parts.path.removeprefix("/"))
         if parts.netloc or not self._path or self._path.endswith("/"):
-            raise ConfigError(f"the URL is embedded:///path or embedded:////absolute/path, not {url!r}")
+            raise ConfigError(f"the URL must be embedded:///path or embedded:////absolute/path, not {url!r}")
         self._keep_s = keep_s_of(settings, url)
         if settings:
             raise ConfigError(f"{url!r}: the only option is retention_days, not {', '.join(map(str, settings))}")
@@ -495,7 +498,11 @@ class EndOffsetWatcher:
                     if (version := log.version()) != seen_version:
                         seen_version, current_ends, must_compare = version, log.all_ends(), True
                 except Exception as error:
-                    _log.debug("log_not_watched", error=error, effect="each consumer reads for itself, and reports what fails")
+                    _log.debug(
+                        "log_not_watched",
+                        error=error,
+                        effect="each consumer polls the broker's log itself, and reports its own errors",
+                    )
                     seen_version, current_ends, must_compare = None, {}, True
                 if must_compare:
                     for news, ends in resting:

@@ -74,7 +74,7 @@ def _format(connection: sqlite3.Connection, path: str) -> int:
     if not version and not has_tables:
         return 0
     if application != _APPLICATION_ID or not version:
-        raise ConfigError(f"{path!r} is a database, but no bothends log: give the broker a file of its own")
+        raise ConfigError(f"{path!r} is a database, but not a bothends log: give the broker a file of its own")
     if version != FORMAT and version not in _FROM:
         raise ConfigError(
             f"the log {path!r} was written by another version of bothends (format {version}, this one has "
@@ -98,8 +98,8 @@ def _wait_for_first_release(connection: sqlite3.Connection, path: str) -> None:
             return
         if first not in (None, seen):
             raise PublishError(
-                f"workers of the first release are reading the log {path!r}, and cannot read today's format; stop them, and "
-                "the log upgrades itself",
+                f"workers of the first release are reading the log {path!r}, and cannot read the current format; stop them, "
+                "and the log is upgraded automatically",
                 blame=Blame.BROKER,
                 reason="earlier_release",
             )

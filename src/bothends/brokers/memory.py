@@ -107,7 +107,7 @@ class MemoryLog:
                 return failures
             if self._count + len(records) > RECORDS_MAX:
                 raise PublishError(
-                    f"the memory log holds {self._count} records, at most {RECORDS_MAX}: trim it or delete topics",
+                    f"the memory log holds {self._count} records, and its limit is {RECORDS_MAX}: trim it or delete topics",
                     blame=Blame.BROKER,
                     reason="full",
                 )
@@ -298,4 +298,8 @@ class MemoryBroker(LogBroker):
     def risks(self, topic: str | None = None) -> list[ConfigurationRisk]:
         if topic:
             return []
-        return [ConfigurationRisk("error", "persistence", "its events end with the process", "use memory:// in tests only")]
+        return [
+            ConfigurationRisk(
+                "error", "persistence", "its events are lost when the process exits", "use memory:// in tests only"
+            )
+        ]

@@ -19,7 +19,7 @@ def read_note(place: str, note: bytes | str, kind: type[T]) -> T:
         return msgspec.convert(json.loads(note), kind)  # Unlike msgspec, json can read a file name that is not valid UTF-8.
     except (ValueError, msgspec.ValidationError, RecursionError) as error:
         raise PublishError(
-            f"{place} is not a note of bothends ({error}); remove it, and run: bothends topics create",
+            f"{place} does not contain valid bothends metadata ({error}); remove it, and run: bothends topics create",
             blame=Blame.TOPIC,
             reason="denied",
         ) from error

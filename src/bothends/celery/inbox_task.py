@@ -33,7 +33,7 @@ class InboxTask(Task):  # type: ignore[misc]
     """A Celery task whose database writes take effect once. Use it as ``base=``, or as the first base of your own class.
 
     Each attempt runs in one transaction with an inbox row, and the tasks that it calls commit with it. A redelivered message
-    does not run again, but returns the stored result, so that a chain goes on. An exception or a retry rolls the writes back.
+    does not run again, but returns the stored result, so that a chain continues. An exception or a retry rolls the writes back.
     Messages are acknowledged late, and are delivered again if the worker's process dies. Without Django, give the task the
     option ``begin``, and use ``self.tx``.
     """

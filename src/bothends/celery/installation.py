@@ -17,11 +17,11 @@ def install(app: Any, service: Service) -> None:
     ``BOTHENDS["CELERY"]`` instead. It declares the consumer ``celery``, which has the dead letters of failed tasks.
 
     Raises:
-        ConfigError: If ``app`` is no Celery application, if either is connected to another already, and for a service with
-            ``debezium=True``.
+        ConfigError: If ``app`` is not a Celery application, if the application or the service is already connected to
+            another, or if the service has ``debezium=True``.
     """
     if not hasattr(app, "amqp_cls"):
-        raise ConfigError(f"{app!r:.100} is no Celery application; give the object that Celery(...) returns")
+        raise ConfigError(f"{app!r:.100} is not a Celery application; pass the object that Celery(...) returns")
     installed = sending.sender_of(app)
     if installed is not None and installed.database.service is service:
         return

@@ -157,7 +157,7 @@ def _refusing_to_wait(wait: Callable[..., Any], transactions: CallerTransactions
     def waiting(result: Any, *args: Any, **kwargs: Any) -> Any:
         if transactions.has_uncommitted_call(_task_ids_before(result)):
             raise EffectNotAllowed(
-                "this result would never come, because its task is sent only when the open transaction commits; wait for it "
+                "this result would never arrive, because its task is sent only when the open transaction commits; wait for it "
                 "after the transaction, or send it at once with apply_async(..., outbox=False)"
             )
         return wait(result, *args, **kwargs)

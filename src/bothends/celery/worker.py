@@ -48,7 +48,7 @@ class RelayCopyFilter:
         except Exception as error:  # whatever is wrong with the database, losing the task would be worse than a copy
             if time.monotonic() >= self._warn_at:
                 self._warn_at = time.monotonic() + _WARN_EVERY_S
-                _log.warning("copies_not_filtered", error=error, effect="tasks run, also if a relay has published them twice")
+                _log.warning("copies_not_filtered", error=error, effect="tasks run even if a relay has published them twice")
             return False
         return first is not None and first.hash != publish_id
 

@@ -21,7 +21,7 @@ def _connection(using: str | None) -> Any:
     alias = configured().alias
     if using not in (None, alias) and database_url(using or alias) != database_url(alias):
         raise ConfigError(
-            f"using={using!r} is another database than {alias!r}, the one that has the tables of bothends; keep these rows in "
+            f"using={using!r} is a different database from {alias!r}, which contains the bothends tables; keep these rows in "
             f"{alias!r}, or give {using!r} a Service of its own and pass connections[{using!r}] to its outbox"
         )
     return connections[using or alias]
@@ -33,7 +33,7 @@ def _transaction(using: str | None, instead: str = "add its events with ctx.emit
     connection = _connection(using)
     ctx = HANDLER.get()
     if isinstance(ctx, AsyncContext):
-        raise EffectNotAllowed(f"an `async def` handler has no transaction of Django; {instead}")
+        raise EffectNotAllowed(f"an `async def` handler has no Django transaction; {instead}")
     return ctx if isinstance(ctx, Context) else connection
 
 
@@ -78,7 +78,7 @@ class DjangoTimers:
 
 
 class DjangoInbox:
-    """Recognises copies of a message in a view or a command, in the open ``transaction.atomic()``."""
+    """Detects duplicate messages in a view or a command, in the open ``transaction.atomic()``."""
 
     def add(
         self,
@@ -92,7 +92,7 @@ class DjangoInbox:
         wait: bool = True,
         using: str | None = None,
     ) -> bool:
-        """Records a message as ``Inbox.add`` does, with its parameters, and returns False for a copy. ``using`` is as in
+        """Records a message as ``Inbox.add`` does, with its parameters, and returns False for a duplicate. ``using`` is as in
         ``outbox.add``."""
         return project_service().inbox.add(
             _connection(using), consumer, id=id, source=source, body=body, result=result, keep=keep, wait=wait

@@ -70,14 +70,14 @@ def _risky_settings() -> Iterator[checks.CheckMessage]:
         yield checks.Warning(f"{mistake}.", hint="Correct the name, or remove it.", id="bothends.W004")
     if not router.allow_migrate(alias, "bothends"):
         yield checks.Warning(
-            f"A database router keeps `migrate` from creating and upgrading the tables of bothends in {alias!r}.",
+            f"A database router keeps `migrate` from creating and upgrading the bothends tables in {alias!r}.",
             hint="Let allow_migrate accept the app 'bothends', and run `manage.py bothends schema apply` once.",
             id="bothends.W003",
         )
     if not (origin := resolve(project_service()).origins["database_url"]).startswith("Service("):
         yield checks.Warning(
             f"Relays and handlers use the database of {origin}, and views use {alias!r}.",
-            hint=f"Remove {origin}, unless it is another way to the same database.",
+            hint=f"Remove {origin}, unless it points to the same database.",
             id="bothends.W002",
         )
 

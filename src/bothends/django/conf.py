@@ -40,10 +40,12 @@ def configured() -> BothendsDjangoSettings:
     """Returns the setting ``BOTHENDS``, which is read once. Raises ConfigError."""
     setting = getattr(settings, "BOTHENDS", None)
     if not isinstance(setting, Mapping) or not setting.get("SERVICE"):
-        raise ConfigError('the settings name no service; add BOTHENDS = {"SERVICE": "shop"}, with a name that will stay')
+        raise ConfigError(
+            'the settings do not name a service; add BOTHENDS = {"SERVICE": "shop"}, with a name that will not change'
+        )
     for key, value in setting.items():
         if key not in _KEYS:
-            raise ConfigError(f"BOTHENDS has no key {key!r}; there are {', '.join(_KEYS)}")
+            raise ConfigError(f"BOTHENDS has no key {key!r}; the valid keys are {', '.join(_KEYS)}")
         if value is not None and not isinstance(value, _KEYS[key]):
             raise ConfigError(f"BOTHENDS[{key!r}] is a {type(value).__name__}; give a {_KEYS[key].__name__}")
     parsed = BothendsDjangoSettings(
@@ -54,9 +56,9 @@ def configured() -> BothendsDjangoSettings:
         setting.get("CELERY") or None,
     )
     if parsed.alias not in settings.DATABASES:
-        raise ConfigError(f"BOTHENDS['DATABASE'] is no alias of DATABASES; give one of {', '.join(settings.DATABASES)}")
+        raise ConfigError(f"BOTHENDS['DATABASE'] is not an alias in DATABASES; give one of {', '.join(settings.DATABASES)}")
     if unknown := sorted(parsed.options.keys() - _OPTIONS):
-        raise ConfigError(f"BOTHENDS['OPTIONS'] has no key {unknown[0]!r}; there are {', '.join(sorted(_OPTIONS))}")
+        raise ConfigError(f"BOTHENDS['OPTIONS'] has no key {unknown[0]!r}; the valid keys are {', '.join(sorted(_OPTIONS))}")
     return parsed
 
 
@@ -75,7 +77,7 @@ class _DjangoProjectService(Service):
     @database.setter
     def database(self, url: str | None) -> None:
         if url is not None:
-            raise ConfigError("the database of bothends.django.service is Django's; name its alias in BOTHENDS['DATABASE']")
+            raise ConfigError("bothends.django.service uses a Django database; set its alias in BOTHENDS['DATABASE']")
 
     @property
     def broker(self) -> str | None:

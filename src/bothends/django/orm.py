@@ -108,7 +108,7 @@ def refuse_broken(connection: Any) -> None:
     """Raises TransactionManagementError if Django has marked the run for a rollback."""
     if connection.needs_rollback:
         raise transaction.TransactionManagementError(
-            "the handler has caught a database error, or called set_rollback(True), and nothing of its run can be "
+            "the handler has caught a database error, or called set_rollback(True), so nothing that it wrote can be "
             "committed; put the statement that may fail into an atomic() of its own"
         ) from connection.rollback_exc
 
@@ -437,7 +437,9 @@ def new_connections(is_current: Callable[[], bool], watch: Callable[[str, object
 
     def admit() -> None:
         if not is_over and not is_current():
-            raise StoreUnavailable("this run was given up, as after its timeout or at a stop, and may no longer use a database")
+            raise StoreUnavailable(
+                "this attempt was abandoned, for example after a timeout or at shutdown, and may no longer use a database"
+            )
 
     def commit(plain: Callable[[], None]) -> None:
         admit()

@@ -1,4 +1,4 @@
-"""The backend for Django's tasks: a call of a task is an event, and a queue is a topic with one consumer.
+"""The backend for Django tasks: a task call is an event, and a queue is a topic with one consumer.
 
 The task calls of a queue can be divided into three priority bands: above 0, 0, and below 0. Each band is a topic of the queue's
 consumer.
@@ -38,7 +38,9 @@ from bothends.telemetry import logs
 
 _log = logs.get("django")
 
-_DEADLOCK_FIX = "give that task the option 'atomic': False, with which it keeps no locks, or let it lock rows in one order"
+_DEADLOCK_FIX = (
+    "give that task the option 'atomic': False, so that it does not hold locks, or make it lock rows in a consistent order"
+)
 
 
 class Backend(BaseTaskBackend):
@@ -93,7 +95,7 @@ class Backend(BaseTaskBackend):
 
         Raises:
             InvalidEvent: For arguments that JSON cannot carry exactly or that are nested more than 100 deep, and for a task
-                that has another name than its function.
+                whose name differs from its function's name.
         """
         self.validate_task(task)
         result, call = self._call(task, args, kwargs)
@@ -142,7 +144,7 @@ class Backend(BaseTaskBackend):
 
     def _need_results(self) -> None:
         if not self.supports_get_result:
-            raise NotImplementedError(f"TASKS[{self.alias!r}] stores no calls; add 'results': True to its OPTIONS")
+            raise NotImplementedError(f"TASKS[{self.alias!r}] does not store task results; add 'results': True to its OPTIONS")
 
     def _call(
         self, task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
@@ -264,6 +266,6 @@ def _warn_once(queue: str) -> None:
     _log.warning(
         "priority_ignored",
         queue=queue,
-        effect="its calls wait like those without a priority, since its workers read one topic only",
+        effect="priorities in this queue are ignored, because its workers read one topic only",
         do="set 'priorities': True in the OPTIONS of TASKS, run `bothends topics create`, and restart the workers",
     )

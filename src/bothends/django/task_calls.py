@@ -84,7 +84,7 @@ def extras_of(message: Message) -> TaskCallExtras:
     try:
         return _EXTRAS.decode(message.body or b"{}")
     except msgspec.ValidationError as error:
-        raise Undecodable(f"the call of a task has a wrong field: {error}", reason="schema") from None
+        raise Undecodable(f"the task call has an invalid field: {error}", reason="schema") from None
     except msgspec.DecodeError:  # another program's body, which only the event's codec reads
         return TaskCallExtras()
 
@@ -150,8 +150,8 @@ def declared(path: str, kind: type[T]) -> T:
     if task is None:  # not Permanent: a worker of the next release may know it
         cause = "its module has no @task of that name" if sys.modules.get(module) else _NOT_LOADED
         raise Transient(
-            f"this worker knows no task {path[:200]!r}: {cause}; deploy workers that declare or import it at the top of its "
-            "app's tasks.py, then redrive"
+            f"this worker cannot find the task {path[:200]!r}: {cause}; deploy workers that declare or import it at the top "
+            "of its app's tasks.py, then redrive"
         )
     return task
 
@@ -165,7 +165,9 @@ def import_all(*, until: str | None = None) -> None:
             if until is not None or not _patches_threads(module):
                 import_module(module)
         except (Exception, SystemExit) as error:
-            _log.warning("tasks_not_imported", imported=module, error=error, effect="tasks that only it imports are not found")
+            _log.warning(
+                "tasks_not_imported", imported=module, error=error, effect="tasks that only this module imports are not found"
+            )
         if until in sys.modules:
             return
 

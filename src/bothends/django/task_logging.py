@@ -35,7 +35,10 @@ _WAITING_MAX = 100
 _EXIT_S, _HANGS_S = 2.0, 60.0
 """Seconds after which a mail that is still being sent is reported as late: when the process exits, and when another mail waits
 behind it."""
-_ADVICE = "`bothends dead list` shows all. For an hour, further dead letters of this cause are only in the workers' logs."
+_ADVICE = (
+    "`bothends dead list` shows all dead letters. For the next hour, further dead letters with the same cause appear only in "
+    "the workers' logs."
+)
 _OF_AN_ATTEMPT = ContextVar("bothends_failed_attempt", default=False)
 _log = logs.get("django")
 
@@ -108,7 +111,7 @@ class _DjangoDeadTaskLogger:
         if (thread := self._thread) is not None:
             thread.join(_EXIT_S)
             if thread.is_alive():
-                _warn_of_slow_mail("this process waits for it before it ends, until it is killed")
+                _warn_of_slow_mail("this process does not exit until the mail is sent or the process is killed")
                 thread.join(_HANGS_S)
 
     def _serve(self) -> None:

@@ -89,12 +89,14 @@ class TaskBackendOptions:
         self._named: dict[str, Mapping[str, Any]] = given.get("tasks", {})
         for name, options in self._named.items():
             if not isinstance(name, str) or not all(part.isidentifier() for part in name.removesuffix(".*").split(".")):
-                raise ConfigError(f"{where}: {name!r} in 'tasks' is no name; write 'shop.tasks.export', or 'shop.*' for many")
+                raise ConfigError(
+                    f"{where}: {name!r} in 'tasks' is not a valid task name; write 'shop.tasks.export', or 'shop.*' for many"
+                )
             _check(f"{where}: the task {name!r}", options, _OF_TASKS)
         self.default = _merged(given)
         self._merged = {name: _merged(given, *map(self._named.__getitem__, self._matching(name))) for name in self._named}
         if not self.results and ("results_keep" in given or any(merged.unique for merged in self.every())):
-            raise ConfigError(f"{where}: 'unique' and 'results_keep' need stored calls; add 'results': True to OPTIONS")
+            raise ConfigError(f"{where}: 'unique' and 'results_keep' need stored task results; add 'results': True to OPTIONS")
 
     def of(self, task: str) -> TaskOptions:
         """Returns the options of a task. An entry with its exact name takes precedence, and then the longest matching
@@ -123,7 +125,7 @@ class TaskBackendOptions:
             if name.endswith(".*"):
                 continue
             if not isinstance(task, Task):
-                yield f"{self.where}: 'tasks' names {name!r}, which is no task; for all tasks of a module write '{name}.*'"
+                yield f"{self.where}: 'tasks' names {name!r}, which is not a task; for all tasks of a module write '{name}.*'"
             elif task.module_path not in self._named:  # with both names it is being renamed
                 yield f"{self.where}: 'tasks' names {name!r}, whose calls go by the name {task.module_path!r}; write that"
             else:
@@ -148,7 +150,7 @@ def _merged(*layers: Mapping[str, Any]) -> TaskOptions:
 
 def _check(where: str, options: object, known: Mapping[str, tuple[type, ...]]) -> None:
     if not isinstance(options, Mapping):
-        raise ConfigError(f"{where} has options that are no dict; write them as in {{'timeout_s': 600}}")
+        raise ConfigError(f"{where} has options that are not a dict; write them as in {{'timeout_s': 600}}")
     for name, value in options.items():
         if name not in known:
             raise ConfigError(f"{where} has the unknown option {name!r}; the options are {', '.join(known)}")
@@ -171,7 +173,7 @@ def _imported(option: str, value: object) -> object:
 def _error_class(value: object, where: str = "") -> type[Exception]:
     error_class = _imported("ignore", value)
     if not (isinstance(error_class, type) and issubclass(error_class, Exception)):
-        raise ConfigError(f"{where}'ignore' has {value!r}, which is no class of exceptions; give a class or its path")
+        raise ConfigError(f"{where}'ignore' has {value!r}, which is not an exception class; give a class or its path")
     return error_class
 
 
@@ -196,4 +198,4 @@ def find_unknown_parameters(task: Task[..., Any], limits: Sequence[Limit], retry
     if all(parameter.kind is not inspect.Parameter.VAR_KEYWORD for parameter in parameters.values()):
         for owner, by in {**{f"the limit {limit.name}": limit.by for limit in limits}, "its Retry": retry.by}.items():
             if isinstance(by, str) and by not in parameters:
-                yield f"{owner} has by={by!r}, which is no parameter of {task.module_path}; correct it"
+                yield f"{owner} has by={by!r}, which is not a parameter of {task.module_path}; correct it"

@@ -24,7 +24,7 @@ class Harness(harness.Harness):
     every event that waits in the test's database, also those that were added before the harness was opened.
 
     ``resources``, ``servers``, ``deliver_twice`` and ``guard`` are as in ``bothends.testing.Harness``. Opening it raises
-    ConfigError unless Django uses its database for tests.
+    ConfigError unless Django is using its test database.
     """
 
     def __init__(

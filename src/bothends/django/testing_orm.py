@@ -226,8 +226,8 @@ class DjangoServiceTestHarness(HarnessEnvironment):
         connection.ensure_connection()  # Django raises a clear error if this test may not use the database
         if not is_test_database(connection):
             raise ConfigError(
-                f"Django's {connection.alias!r} is not a database for tests, and a harness would take its waiting events: "
-                "use it in a django.test.TestCase, or with the fixture db of pytest-django"
+                f"the Django database {connection.alias!r} is not a test database, and a harness would consume its waiting "
+                "events: use the harness in a django.test.TestCase, or with pytest-django's db fixture"
             )
         self._store = open_store(f"{dialect_of(connection)}://", self.services[0].schema)
         return urls_of(connections.all())
@@ -253,8 +253,8 @@ class DjangoServiceTestHarness(HarnessEnvironment):
     def refuse_open_writers(self) -> None:
         if in_transaction(self._own):
             raise AssertionError(
-                "an atomic() of the test is open, whose events no relay would see yet: leave it before settle(), advance() "
-                "and ask(); to test code that asks within atomic(), replace service.ask with a mock"
+                "the test has an open atomic() block, whose events no relay would see yet: leave the block before settle(), "
+                "advance() and ask(); to test code that calls ask() within atomic(), replace service.ask with a mock"
             )
         self._own.check_constraints()  # else the next handler would fail for a row of the test
 

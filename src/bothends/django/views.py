@@ -1,4 +1,4 @@
-"""Makes Django's views safe to retry with an ``Idempotency-Key`` header."""
+"""Makes Django views safe to retry with an ``Idempotency-Key`` header."""
 
 from __future__ import annotations
 
@@ -42,10 +42,10 @@ def idempotent(
     a replay. For a class, use ``method_decorator(idempotent(), name="post")``.
 
     Args:
-        caller: Gets the request, and returns the id of the authenticated client. Each has their own keys. By default it is
+        caller: Gets the request, and returns the id of the authenticated client. Each client has its own keys. The default is
             ``request.user.pk``, and an anonymous user gets 403.
         required: Whether a request without the header gets 400. If not, such a request runs each time.
-        keep: How long a key is recognised at least. By default for ever.
+        keep: The minimum time for which a key is recognised. By default, keys never expire.
         request_max_bytes: A larger request body gets 413.
 
     Raises:
@@ -128,7 +128,7 @@ def _parsed_form(request: HttpRequest) -> tuple[bytes, int]:
 
 def _run(request: HttpRequest, call: IdempotentRequest, view: Callable[[], Any]) -> HttpResponseBase:
     if getattr(request, _RUNNING, False):
-        raise ConfigError("this request has its transaction already: use idempotent() once for each view")
+        raise ConfigError("this request already has a transaction: use idempotent() once for each view")
     alias = configured().alias
     setattr(request, _RUNNING, True)
     try:

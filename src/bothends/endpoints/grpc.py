@@ -47,7 +47,9 @@ def current_transaction() -> Any:
     if (held := _current.get()) is None:
         raise ConfigError("this call has no transaction: add '/package.Service/Method' to methods= of IdempotencyInterceptor")
     if not held:
-        raise ConfigError("this call's transaction has ended: wait in the method for its tasks, or give them their own session")
+        raise ConfigError(
+            "this call's transaction has ended: make the method wait for its tasks, or give them their own session"
+        )
     return held[0]
 
 
@@ -82,7 +84,9 @@ class _IdempotencyInterceptorBase:
         if handler is None or method not in self._methods:
             return handler
         if handler.unary_unary is None:
-            raise ConfigError(f"{method} streams, and only a single answer can be stored: remove it from methods=")
+            raise ConfigError(
+                f"{method} is a streaming method, but only a single response can be stored: remove it from methods="
+            )
         return grpc.unary_unary_rpc_method_handler(partial(run, method, handler), handler.request_deserializer)
 
     def _call(self, method: str, caller: object, request: Any, context: Any) -> IdempotentRequest:
@@ -107,8 +111,8 @@ class _IdempotencyInterceptorBase:
 class IdempotencyInterceptor(_IdempotencyInterceptorBase, grpc.ServerInterceptor):
     """Runs methods of a ``grpc.server`` once per key, and gives each retry the first answer with its trailing metadata.
 
-    A status other than OK rolls back, so that a retry runs again. A method goes on after its caller's deadline. List this
-    interceptor last: those before it also run for a replay, and see the answer as bytes.
+    A status other than OK rolls back, so that a retry runs again. A method keeps running after its caller's deadline. List
+    this interceptor last: the interceptors before it also run for a replay, and see the answer as bytes.
 
     Args:
         service: Its inbox stores the answers, under the consumer name ``grpc``.
@@ -116,9 +120,9 @@ class IdempotencyInterceptor(_IdempotencyInterceptorBase, grpc.ServerInterceptor
             of a sessionmaker, ``engine.begin``, ``pool.connection``.
         methods: Full names of unary methods, such as ``/shop.Inventory/ReserveStock``. Other methods are left alone.
         caller: Gets the call's context, and returns the id of the authenticated client or aborts. Each client has its own keys.
-        key: Gets the request and returns its key: text, an integer, bytes or a UUID. An empty one or 0 counts as missing.
+        key: Gets the request and returns its key: text, an integer, bytes or a UUID. An empty key or 0 counts as missing.
             By default the key is the metadata ``idempotency-key``.
-        keep: How long a key is recognised at least. By default for ever.
+        keep: The minimum time for which a key is recognised. By default, keys never expire.
 
     Raises:
         ConfigError: If ``methods`` is not a list of full names.
@@ -149,8 +153,8 @@ class IdempotencyInterceptor(_IdempotencyInterceptorBase, grpc.ServerInterceptor
 
 
 class AsyncIdempotencyInterceptor(_IdempotencyInterceptorBase, grpc.aio.ServerInterceptor):
-    """Does the same for ``async def`` methods of a ``grpc.aio.server``, with the parameters of ``IdempotencyInterceptor``
-    and its ConfigError. ``begin`` must be asynchronous, and ``caller`` may be."""
+    """The counterpart of ``IdempotencyInterceptor`` for ``async def`` methods of a ``grpc.aio.server``, with the same
+    parameters and errors. ``begin`` must be asynchronous, and ``caller`` may be asynchronous."""
 
     async def intercept_service(self, continuation: Any, handler_call_details: Any) -> Any:
         """Wraps the handler that ``continuation`` finds for ``handler_call_details``. The server calls this."""

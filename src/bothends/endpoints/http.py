@@ -53,7 +53,7 @@ class IdempotencyMiddleware:
         service: Its inbox stores the responses, under the consumer name ``http``.
         begin: Returns a context manager, sync or async, that gives a session or connection and commits at its end:
             ``Session.begin`` of a sessionmaker, ``engine.begin``, ``pool.connection``.
-        keep: How long a key is recognised at least. By default for ever.
+        keep: The minimum time for which a key is recognised. By default, keys never expire.
         request_max_bytes: A larger request body gets 413.
     """
 
@@ -111,14 +111,14 @@ async def transaction(request: Request, *, caller: Caller, required: bool = True
         required: Whether a request without the header gets 400. If not, such a request runs each time.
 
     Raises:
-        ConfigError: Without ``IdempotencyMiddleware``, at a second use in one request, and if ``caller`` is no id.
+        ConfigError: Without ``IdempotencyMiddleware``, at a second use in one request, and if ``caller`` is not a valid id.
         HTTPException: Ends the route when the middleware answers in its place. Let it pass.
     """
     exchange: _IdempotentHttpExchange | None = request.scope.get(_SCOPE)
     if exchange is None:
         raise ConfigError("an idempotent route needs app.add_middleware(IdempotencyMiddleware, ...), and a method such as POST")
     if exchange.transaction is not None:
-        raise ConfigError("this request has its transaction already: call idempotent() once, and share that dependency")
+        raise ConfigError("this request already has a transaction: call idempotent() once, and share that dependency")
     tx = await exchange.open(request, caller, required)
     if exchange.substitute is not None:
         raise HTTPException(exchange.substitute.status)
@@ -133,7 +133,7 @@ async def transaction(request: Request, *, caller: Caller, required: bool = True
 
 
 def idempotent(*, caller: Callable[..., Caller | Awaitable[Caller]], required: bool = True) -> Callable[..., Any]:
-    """Makes a FastAPI dependency that gives the route its session or connection. For a retry the route does not run.
+    """Creates a FastAPI dependency that gives the route its session or connection. For a retry the route does not run.
 
     Args:
         caller: A dependency that authenticates the request and returns the user's id. It also runs before each replay.
@@ -339,7 +339,8 @@ class _IdempotentHttpExchange:
         if self.writing:
             raise ConfigError(
                 "a dependency with `yield` may write after the response, which would be lost, so nothing was committed. Use "
-                "FastAPI 0.121 or newer; if you do, give the session's dependency and those that take it scope='function'"
+                "FastAPI 0.121 or newer; if you already do, set scope='function' on the session's dependency and on the "
+                "dependencies that use it"
             )
 
     async def _send_whole(self, answer: ReplayableResponse) -> None:

@@ -28,9 +28,9 @@ class _WebhookVerifier:
             raise ConfigError(f"give each webhook secret as a str; for a list, write {type(self).__name__}(*secrets)")
         secrets = tuple((secret or "").removeprefix("\ufeff").strip() for secret in secrets)
         if not secrets or not all(secret.removeprefix("whsec_").strip("=") for secret in secrets):
-            raise ConfigError("a webhook secret is missing or empty: copy it from the sender's settings of this endpoint")
+            raise ConfigError("a webhook secret is missing or empty: copy it from the sender's settings for this endpoint")
         if not hasattr(tolerance_s, "__float__"):
-            raise ConfigError(f"tolerance_s={tolerance_s!r} is no number: give seconds, such as 300")
+            raise ConfigError(f"tolerance_s={tolerance_s!r} is not a number: give seconds, such as 300")
         if not tolerance_s > 0:
             raise ConfigError(f"tolerance_s={tolerance_s} would refuse every webhook: give seconds above 0")
         self._keys = [self._key(secret) for secret in secrets]
@@ -91,7 +91,7 @@ class _StripeEvent(msgspec.Struct):
 
 
 class StripeWebhooks(_WebhookVerifier):
-    """Verifies the header ``Stripe-Signature``, with the parameters of ``StandardWebhooks`` and its ConfigError."""
+    """Verifies the ``Stripe-Signature`` header. The parameters and errors are the same as for ``StandardWebhooks``."""
 
     def verify(self, body: bytes, headers: Mapping[str, str]) -> str:
         """Returns the id of the event with this raw ``body`` and these ``headers``, or raises InvalidWebhook."""
@@ -101,7 +101,7 @@ class StripeWebhooks(_WebhookVerifier):
         try:
             return _checked(msgspec.json.decode(bytes(body).removeprefix(BOM_UTF8), type=_StripeEvent).id)
         except (msgspec.DecodeError, UnicodeError) as error:
-            raise InvalidWebhook("the body is signed, but is no JSON object with an id") from error
+            raise InvalidWebhook("the body is signed, but is not a JSON object with an id") from error
         except RecursionError:
             raise InvalidWebhook("the body is signed, but its JSON is nested too deeply to be read") from None
 

@@ -18,7 +18,7 @@ broker shares the database's file if it was created first."""
 def include_name(
     name: str | None, type_: str, parent_names: Mapping[str, str | None], *, schema: str | Collection[str] = "bothends"
 ) -> bool:
-    """Returns False for the schemas and tables of bothends, so that Alembic does not compare them with your models.
+    """Returns False for the schemas and tables that belong to bothends, so that Alembic does not compare them with your models.
 
     Alembic calls it with each ``name``, its ``type_`` (such as ``table``) and the ``parent_names`` around it. In
     ``env.py``: ``context.configure(..., include_name=include_name)``. If your services have another ``schema``, or several,

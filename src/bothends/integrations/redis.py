@@ -49,30 +49,30 @@ class RedisInbox:
     crash between them repeats the effect.
 
     Args:
-        client: A client of ``redis`` for ``run``, or of ``redis.asyncio`` for ``run_async``.
+        client: A ``redis`` client for ``run``, or a ``redis.asyncio`` client for ``run_async``.
         consumer: Names what you do with the message. It must be unique among all users of the Redis database.
-        lease: How long a run keeps copies out. It must be longer than the function ever takes.
+        lease: How long a running call blocks duplicates. The lease must be longer than the function ever takes.
         keep: How long a completed message is recognised.
 
     Raises:
-        ConfigError: If ``lease`` or ``keep`` is no timedelta, or below a millisecond.
+        ConfigError: If ``lease`` or ``keep`` is not a timedelta, or is shorter than a millisecond.
     """
 
     def __init__(self, client: redis.Redis | redis.asyncio.Redis, consumer: str, *, lease: timedelta, keep: timedelta) -> None:
         times: tuple[object, ...] = lease, keep
         for time in times:
             if not isinstance(time, timedelta) or time < _MS:
-                raise ConfigError(f"{consumer}: give lease and keep a timedelta of a millisecond or more, not {time!r}")
+                raise ConfigError(f"{consumer}: lease and keep must each be a timedelta of a millisecond or more, not {time!r}")
         self._client: Any = client
         self._consumer = consumer
         self._times_ms = (lease // _MS, keep // _MS)
 
     def run(self, function: Callable[[], object], *, id: str, source: str = "", body: object = None) -> bool:
-        """Calls ``function`` and returns True, or returns False for a copy. ``id``, ``source`` and ``body`` are as in
+        """Calls ``function`` and returns True, or returns False for a duplicate. ``id``, ``source`` and ``body`` are as in
         ``Inbox.add``. Errors of the function and of the client pass through; deliver the message again after them.
 
         Raises:
-            InProgress: If another run has the message. Do not acknowledge it, since that run may fail.
+            InProgress: If another call is handling the message. Do not acknowledge the message, since that call may fail.
             PayloadConflict: If the id is known with another ``body``.
             InvalidEvent: For an id, source or body that cannot be stored.
             TypeError: If the client or the function is asynchronous.
@@ -96,7 +96,7 @@ class RedisInbox:
         source: str = "",
         body: object = None,
     ) -> bool:
-        """Awaits a function as ``run`` calls one, with its parameters. A cancelled run keeps the key until its lease ends."""
+        """The async form of ``run``, with the same parameters. A cancelled call keeps the key until its lease expires."""
         step = self._steps(id, source, body)
         if not self._owns(id, await step("claim")):
             return False
@@ -120,13 +120,18 @@ class RedisInbox:
 
     def _owns(self, id: str, answer: int) -> bool:
         if answer == _IN_PROGRESS:
-            raise InProgress(f"{self._consumer}: another run has {id!r}, until it or its lease ends; try again later")
+            raise InProgress(
+                f"{self._consumer}: another call is handling {id!r}, until that call ends or its lease expires; try again later"
+            )
         if answer == _CONFLICT:
             raise PayloadConflict(
-                f"{self._consumer} knows the id {id!r} with another body: keep this message for a person to look at"
+                f"{self._consumer} has already seen the id {id!r} with a different body: keep this message for a person to "
+                "look at"
             )
         if answer not in (_OWNED, _COMPLETED):
-            raise TypeError(f"Redis seems to answer {answer!r}: give RedisInbox a client, not a pipeline")
+            raise TypeError(
+                f"the Redis client returned the unexpected value {answer!r}: give RedisInbox a client, not a pipeline"
+            )
         return answer == _OWNED
 
 

@@ -19,7 +19,7 @@ def explicit_begin(engine: Engine | AsyncEngine) -> None:
     """Makes ``engine`` send BEGIN when SQLAlchemy begins a transaction. Call it once, right after ``create_engine``.
 
     Python's sqlite3 begins before the first INSERT, UPDATE or DELETE only; a savepoint before that is the transaction,
-    and its release commits for good, whatever the session does later. Without this, ``outbox.add`` inside a savepoint
+    and its release commits permanently, whatever the session does later. Without this, ``outbox.add`` inside a savepoint
     raises UnsafeSavepoint. Does nothing for other databases, and nothing when called again.
     """
     plain = engine.sync_engine if isinstance(engine, AsyncEngine) else engine

@@ -166,7 +166,7 @@ class KafkaBroker:
     def _cluster_id(self, timeout_s: float) -> str:
         cluster_id: str | None = self._metadata(None, timeout_s).cluster_id
         if not cluster_id:
-            raise PublishError(f"{self._url}: the broker names no cluster", blame=Blame.BROKER, reason="no_cluster")
+            raise PublishError(f"{self._url}: the broker did not report a cluster id", blame=Blame.BROKER, reason="no_cluster")
         return str(cluster_id)
 
     # Topics
@@ -309,7 +309,7 @@ class KafkaBroker:
             try:
                 delete_group(logged_in(self._settings), group, REQUEST_S)
             except KafkaException as error:
-                instead = "its positions stay, so give a new consumer another name, or use `bothends consumers reset`"
+                instead = "the group's offsets remain, so give a new consumer another name, or use `bothends consumers reset`"
                 if refused := self._refused(error, f"delete the group {group!r}", instead):
                     raise refused from error
                 raise
@@ -331,7 +331,7 @@ class KafkaBroker:
                     group=group,
                     before=min(before),
                     now=database.name,
-                    do="if these are two servers, one a snapshot of the other: `bothends consumers detach`",
+                    do="if one database server is a snapshot of the other, run `bothends consumers detach`",
                 )
             for position in stored:
                 note = decode(position.metadata)

@@ -101,7 +101,7 @@ def common_settings(url: str, options: dict[str, Any]) -> dict[str, Any]:
     parts = urlsplit(url)
     credentials, _, hosts = parts.netloc.rpartition("@")
     if not hosts or parts.path not in ("", "/"):
-        raise ConfigError(f"the broker URL is kafka://host:port[,host:port][/?name=value], not {mask(url)!r}")
+        raise ConfigError(f"the broker URL must be kafka://host:port[,host:port][/?name=value], not {mask(url)!r}")
     settings: dict[str, Any] = dict(parse_qsl(parts.query, keep_blank_values=True))
     if credentials:
         user, _, password = credentials.partition(":")
@@ -168,8 +168,8 @@ _ADVICE = {
     "not_enough_replicas": "bring the topic's replicas back to min.insync.replicas",
     **dict.fromkeys(
         ("not_coordinator", "coordinator_not_available", "coordinator_load_in_progress"),
-        "no broker is in charge of the group yet, as after a restart; try again, and if it lasts, check that every partition "
-        "of __consumer_offsets has a leader",
+        "the group has no coordinator yet, for example after a restart; try again, and if this persists, check that every "
+        "partition of __consumer_offsets has a leader",
     ),
 }
 
@@ -372,7 +372,7 @@ def with_token(url: str, settings: dict[str, Any]) -> dict[str, Any]:
     if mechanisms != {"OAUTHBEARER"} or not str(settings["security.protocol"]).upper().startswith("SASL_"):
         raise ConfigError(
             f"{mask(url)!r} has {passwords.PARAMETER}=, which on Kafka needs sasl.mechanism=OAUTHBEARER and "
-            "security.protocol=SASL_SSL or SASL_PLAINTEXT; leave both settings out"
+            "security.protocol=SASL_SSL or SASL_PLAINTEXT; remove both settings"
         )
     pairs = [pair.partition("=") for pair in str(settings.pop("sasl.oauthbearer.extensions", "")).split(",") if pair]
     if not all(

@@ -37,7 +37,7 @@ DEFAULTS: dict[str, Any] = {
 RETENTION = ConfigurationRisk(
     "warning",
     "hidden-retention",
-    "Event Hubs does not show how long it keeps events, so inbox rows stay for ever unless a consumer declares inbox_keep=",
+    "Event Hubs does not show how long it keeps events, so inbox rows stay forever unless a consumer declares inbox_keep=",
     "look the retention up in Azure, and give each consumer a longer inbox_keep=; then --ignore this rule",
 )
 _REFUSALS = frozenset(
@@ -67,8 +67,8 @@ def is_event_hubs(url: str, hosts: str, declared: object) -> bool:
 def check_group(group: str) -> None:
     if len(group) > _GROUP_MAX:
         raise ConfigError(
-            f"the group {group!r} has {len(group)} characters, and Event Hubs takes {_GROUP_MAX}; shorten the "
-            "group prefix, or the name of the service or the consumer"
+            f"the group {group!r} has {len(group)} characters, but Event Hubs allows at most {_GROUP_MAX}; shorten the group "
+            "prefix, or the name of the service or the consumer"
         )
 
 
@@ -84,8 +84,8 @@ def throttled(topic: str) -> PublishError:
     """Returns the error for a record that Event Hubs refused with POLICY_VIOLATION, which means that it waited too long for the
     namespace's quota."""
     return PublishError(
-        f"topic {topic!r}: Event Hubs throttles this namespace (POLICY_VIOLATION), and events wait in the outbox; if it lasts, "
-        "add throughput units or switch on auto-inflate",
+        f"topic {topic!r}: Event Hubs throttles this namespace (POLICY_VIOLATION), and events wait in the outbox; if this "
+        "persists, add throughput units or switch on auto-inflate",
         blame=Blame.BROKER,
         reason="throttled",
     )
@@ -107,8 +107,8 @@ def count_risks(there: Collection[str], needed: Collection[str]) -> list[Configu
         ConfigurationRisk(
             "warning",
             "hub-count",
-            f"the namespace needs {count} event hubs, and the Standard tier allows {_HUBS_MAX} "
-            "(outbox_keep= needs a second one for each topic)",
+            f"the namespace needs {count} event hubs, and the Standard tier allows {_HUBS_MAX} (outbox_keep= needs a second "
+            "event hub for each topic)",
             "let events share topics, or use a Premium namespace",
         )
     ]
@@ -126,19 +126,17 @@ def risks(settings: Mapping[str, Any]) -> Iterator[ConfigurationRisk]:
         yield ConfigurationRisk(
             "error",
             "message-size",
-            f"message.max.bytes is above {_REQUEST_BYTES_MAX:,}, and Event Hubs closes the "
-            "connection at such a request, so the relay would send it for ever",
-            "leave the setting out",
+            f"message.max.bytes is above {_REQUEST_BYTES_MAX:,}, and Event Hubs closes the connection on a request of that "
+            "size, so the relay would retry the request forever",
+            "remove the setting",
         )
     for name in ("session.timeout.ms", "request.timeout.ms"):
         if number(name) < DEFAULTS[name]:
             yield ConfigurationRisk(
                 "warning",
                 "short-timeout",
-                f"{name} is below {DEFAULTS[name]}, with which Event Hubs can rebalance a group again and again",
-                "leave the setting out",
+                f"{name} is below {DEFAULTS[name]}, so Event Hubs may rebalance a consumer group repeatedly",
+                "remove the setting",
             )
     if {str(settings.get(name, "none")).lower() for name in ("compression.type", "compression.codec")} - {"none", "gzip"}:
-        yield ConfigurationRisk(
-            "error", "compression", "Event Hubs refuses every compression but gzip", "leave the setting out"
-        )
+        yield ConfigurationRisk("error", "compression", "Event Hubs refuses every compression but gzip", "remove the setting")

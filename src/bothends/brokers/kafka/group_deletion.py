@@ -30,7 +30,7 @@ def delete_group(settings: dict[str, Any], group: str, timeout_s: float) -> None
         raise KafkaException(KafkaError(KafkaError._TIMED_OUT)) from None
     if process.returncode != 0:
         stderr = process.stderr.decode(errors="replace").strip()[-200:]
-        why = f"the Kafka client ended with status {process.returncode} ({stderr}); try again"
+        why = f"the Kafka client exited with status {process.returncode} ({stderr}); try again"
         raise KafkaException(KafkaError(KafkaError._FAIL, why))
     code = int(process.stdout.split()[-1])
     if code not in (KafkaError.NO_ERROR, KafkaError.GROUP_ID_NOT_FOUND):

@@ -77,7 +77,9 @@ def encode(note: OffsetCommitMetadata, commit_id: str = "") -> str:
     fields = note._asdict() | {"commit": commit_id}
     text = json.dumps({name: value for name, value in fields.items() if value}, separators=(",", ":"))
     if len(text) > METADATA_BYTES_MAX:
-        raise ConfigError(f"the text beside a committed offset has {len(text)} bytes; Kafka takes {METADATA_BYTES_MAX}")
+        raise ConfigError(
+            f"the metadata of a committed offset has {len(text)} bytes; Kafka allows at most {METADATA_BYTES_MAX}"
+        )
     return text
 
 

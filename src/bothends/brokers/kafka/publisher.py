@@ -96,8 +96,9 @@ class KafkaPublisher:
         queued = len(producer)
         if self._rest is not None or (queued and queued + len(records) > self._queue_max):
             raise PublishError(
-                f"{self._url}: no room for {len(records)} records, {queued} of at most {self._queue_max} are waiting for the "
-                f"broker; send again after a report (limits: queue.buffering.max.messages, queue.buffering.max.kbytes)",
+                f"{self._url}: no capacity for {len(records)} more records, {queued} of at most {self._queue_max} are waiting "
+                "for the broker; send again after a delivery report (limits: queue.buffering.max.messages, "
+                "queue.buffering.max.kbytes)",
                 blame=Blame.BROKER,
                 reason="full",
             )
@@ -288,7 +289,9 @@ class KafkaPublisher:
     def _client(self) -> Producer:
         if self._producer is None:
             raise PublishError(
-                f"{self._url}: this publisher is closed; ask the broker for a new one", blame=Blame.BROKER, reason="closed"
+                f"{self._url}: this publisher is closed; create a new publisher from the broker",
+                blame=Blame.BROKER,
+                reason="closed",
             )
         return self._producer
 

@@ -54,7 +54,8 @@ def topic_risks(settings: Mapping[str, str], replicas: int) -> Iterator[Configur
         yield ConfigurationRisk(
             "warning",
             "producer-clock",
-            "records expire by the clock of their producer, so a slow one can have them deleted before they are read",
+            "records expire by their producer's timestamps, so they can be deleted before they are read if the producer's "
+            "clock is behind",
             "set message.timestamp.type=LogAppendTime",
         )
     if (size := int(settings.get("max.message.bytes", _EVENT_BYTES))) < _EVENT_BYTES:
@@ -63,6 +64,6 @@ def topic_risks(settings: Mapping[str, str], replicas: int) -> Iterator[Configur
         yield ConfigurationRisk(
             "warning",
             "retention-bytes",
-            f"retention.bytes is {settings['retention.bytes']}, so a large backlog is deleted before its time",
+            f"retention.bytes is {settings['retention.bytes']}, so a large backlog is deleted before the retention time ends",
             "set retention.bytes=-1, or work out the size that an outage needs with `bothends plan`",
         )

@@ -515,8 +515,8 @@ class KafkaSubscription(OffsetSubscription):
             )
         if error.code() == KafkaError.OFFSET_METADATA_TOO_LARGE:
             return ConfigError(
-                f"{self._url} stores no position of group {self._group!r}, since it refuses the note that names the topic and "
-                f"the database; raise the server's offset.metadata.max.bytes to its default, 4096"
+                f"{self._url} cannot store offsets for group {self._group!r}, because it rejects the offset metadata that "
+                "identifies the topic and the database; raise the server's offset.metadata.max.bytes to its default, 4096"
             )
         return None
 
@@ -556,10 +556,10 @@ class KafkaSubscription(OffsetSubscription):
         what = ""
         if position < low:
             what = (
-                f"the offsets {position} to {low - 1} were removed before they were read (the log begins at {low}). Any events "
-                f"among them are lost to this consumer; Kafka does not tell whether there were only markers of transactions "
-                f"and aborted records. Lengthen the topic's retention, and go on with: bothends consumers reset CONSUMER "
-                f"--to earliest"
+                f"the offsets {position} to {low - 1} were removed before they were read (the log begins at {low}). Any "
+                "events among them are lost to this consumer; Kafka does not report whether they were only transaction "
+                "markers and aborted records. Increase the topic's retention. To continue, run: bothends consumers reset "
+                "CONSUMER --to earliest"
             )
         raise PositionLost(*partition, position=position, low=low, high=high, what=what)
 

@@ -82,8 +82,8 @@ class LogPublisher:
             self._write(log, _STOP_CHECK_S)
             if self._queued + len(records) > _QUEUED_MAX:
                 raise PublishError(
-                    f"no room for {len(records)} records: {self._queued} of at most {_QUEUED_MAX} wait for "
-                    f"the log; send again later",
+                    f"no capacity for {len(records)} more records: {self._queued} of at most {_QUEUED_MAX} are already "
+                    "waiting to be written to the broker's log; send again later",
                     blame=Blame.BROKER,
                     reason="full",
                 )
@@ -176,7 +176,9 @@ class LogPublisher:
 
     def _open(self) -> Records:
         if self._log is None:
-            raise PublishError("this publisher is closed; ask the broker for a new one", blame=Blame.BROKER, reason="closed")
+            raise PublishError(
+                "this publisher is closed; create a new publisher from the broker", blame=Blame.BROKER, reason="closed"
+            )
         return self._log
 
 
@@ -270,7 +272,7 @@ class LogBroker(ABC):
 
     def create_topic(self, name: str, partitions: int) -> bool:
         if not 1 <= partitions <= PARTITIONS_MAX:
-            raise ConfigError(f"topic {name!r}: 1 to {PARTITIONS_MAX} partitions, not {partitions}")
+            raise ConfigError(f"topic {name!r} must have 1 to {PARTITIONS_MAX} partitions, not {partitions}")
         with self._using:
             return self._records.create(name, partitions)
 
@@ -329,7 +331,8 @@ class LogBroker(ABC):
                     return
             if time.monotonic() >= deadline:
                 raise ConfigError(
-                    f"group {group!r} has live members, whose work a change of its positions would undo; stop its workers first"
+                    f"group {group!r} has live members, and changing its positions would undo their work; stop its workers "
+                    "first"
                 )
             time.sleep(_LOOK_AGAIN_S)
 
@@ -378,8 +381,8 @@ class RecordsBroker(LogBroker):
     def _members(self) -> GroupMembershipManager:
         if self._memberships is None:
             raise ConfigError(
-                f"{mask(self.url)} keeps no consumer groups: use broker.grouped(store), which keeps them in the "
-                f"consumer's database"
+                f"{mask(self.url)} does not store consumer groups: use broker.grouped(store), which stores them in the "
+                "consumer's database"
             )
         return self._memberships
 
@@ -412,5 +415,5 @@ def keep_s_of(options: dict[str, Any], url: str) -> float | None:
     except ValueError:
         days = math.nan
     if not 0 <= days < math.inf:
-        raise ConfigError(f"{mask(url)}: retention_days is a number of days, 0 keeps records for ever")
+        raise ConfigError(f"{mask(url)}: retention_days must be a number of days (0 keeps records forever)")
     return days * 86_400 or None

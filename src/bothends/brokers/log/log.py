@@ -326,7 +326,7 @@ def refusals(records: Sequence[Outgoing], topic_of: Callable[[str], object]) -> 
             )
         elif size > RECORD_BYTES_MAX:
             errors[index] = PublishError(
-                f"topic {topic!r}: a record of {size} bytes, at most {RECORD_BYTES_MAX} are taken",
+                f"topic {topic!r}: a record has {size} bytes, but the limit is {RECORD_BYTES_MAX}",
                 blame=Blame.MESSAGE,
                 reason="too_large",
             )
@@ -346,14 +346,16 @@ def size_risk(size: int, fix: str) -> ConfigurationRisk:
     return ConfigurationRisk(
         "warning",
         "message-size",
-        f"it takes only {size} bytes, so a larger event passes `add`, and then is dead in the outbox and holds its key",
+        f"it accepts at most {size} bytes, so a larger event passes `add`, but then stays in the outbox as a dead event and "
+        "blocks its key",
         fix,
     )
 
 
 def fenced(member: ConsumerGroupMember) -> PublishError:
     return PublishError(
-        f"group {member.group!r}: another process has joined as member {member.name!r}; give each its own (--member N)",
+        f"group {member.group!r}: another process has joined as member {member.name!r}; give each process its own number "
+        "(--member N)",
         blame=Blame.BROKER,
         reason="fenced",
     )
@@ -377,10 +379,10 @@ def check_claim(group: str, owner: DatabaseId | None, mine: DatabaseId | None) -
     if owner is None or mine is None or owner.id == mine.id:
         return
     raise ConfigError(
-        f"consumer group {group} belongs to the database {owner.name} ({owner.id}), and this worker has {mine.name} "
-        f"({mine.id}): each of them would get only a part of the events. If these are two deployments, give this one a "
-        f"group_prefix (BOTHENDS_GROUP_PREFIX) or its service another name. If the database was moved, upgraded or restored, "
-        f"stop all workers of the group, then start them once with --adopt"
+        f"consumer group {group} belongs to the database {owner.name} ({owner.id}), but this worker uses {mine.name} "
+        f"({mine.id}): each database would get only some of the events. If these are two deployments, give this one a "
+        "group_prefix (BOTHENDS_GROUP_PREFIX) or its service another name. If the database was moved, upgraded or restored, "
+        "stop all workers of the group, then start them once with --adopt"
     )
 
 

@@ -60,7 +60,7 @@ def _tls(cafile: str | None = None, certfile: str | None = None, keyfile: str | 
 
 def _number(url: str, name: str, given: object, least: int, most: int) -> int:
     if not (text := str(given)).isdecimal() or len(text) > 9 or not least <= int(text) <= most:
-        raise ConfigError(f"{mask(url)!r}: {name} is a whole number from {least} to {most}")
+        raise ConfigError(f"{mask(url)!r}: {name} must be a whole number from {least} to {most}")
     return int(text)
 
 
@@ -71,7 +71,7 @@ def _settings_of(url: str, options: dict[str, Any]) -> tuple[MqttConnectionSetti
     settings, secure = dict(parse_qsl(query, keep_blank_values=True)) | options, url.startswith("mqtts:")
     known = ("lease_s", "probe", *(_FILES if secure else ()))
     if unknown := sorted(settings.keys() - known):
-        raise ConfigError(f"{mask(url)!r}: unknown option {unknown[0]!r}; there are: {', '.join(known)}")
+        raise ConfigError(f"{mask(url)!r}: unknown option {unknown[0]!r}; the options are: {', '.join(known)}")
     probe = _number(url, "probe", settings.pop("probe", _PROBE), 0, _PROBE_MAX)
     lease_s = _number(url, "lease_s", settings.pop("lease_s", _LEASE_S), 1, 3_600)
     (host, port), *others = addresses(hosts)
@@ -99,8 +99,8 @@ class _MqttQueueManager(ConsumerQueueManager):
     def subscribe(self, group: str, topics: Sequence[str], **options: Any) -> Subscription:
         if self._members is None:
             raise ConfigError(
-                f"{mask(self._url)} keeps no consumer groups: use broker.grouped(store), which keeps them in the "
-                f"consumer's database"
+                f"{mask(self._url)} does not store consumer groups: use broker.grouped(store), which stores them in the "
+                "consumer's database"
             )
         return MqttSubscription(
             self._open_mqtt(), self._members, group, topics, url=self._url, lease_s=self._lease_s, **options
@@ -136,7 +136,10 @@ class MqttBroker(QueueBroker):
         if queue_of(name) is not None:
             return super().create_topic(name, partitions)
         if not 1 <= partitions <= PARTITIONS_MAX:
-            raise ConfigError(f"topic {name!r}: 1 to {PARTITIONS_MAX} partitions, not {partitions}: each is a connection")
+            raise ConfigError(
+                f"topic {name!r} must have 1 to {PARTITIONS_MAX} partitions, not {partitions}: each partition needs a "
+                "connection"
+            )
         with self.queues.server() as server:
             return cast(MqttAdmin, server).create_topic(name, partitions)
 
@@ -173,7 +176,7 @@ class MqttSender:
         most = getattr(connection.granted, "MaximumPacketSize", None)
         errors = {
             index: PublishError(
-                f"topic {topic!r}: a packet of {message.packet_bytes} bytes, and the server takes {most}",
+                f"topic {topic!r}: a packet has {message.packet_bytes} bytes, but the server accepts at most {most}",
                 blame=Blame.MESSAGE,
                 reason="too_large",
             )

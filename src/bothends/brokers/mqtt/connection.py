@@ -84,7 +84,7 @@ def arrival_of(flags: int, packet: bytes) -> IncomingMqttMessage:
         else:
             raise ValueError(f"a message has the unknown property {property_id}")
     if at != end:
-        raise ValueError("a property of a message is longer than all of them")
+        raise ValueError("a property of a message exceeds the declared length of the properties")
     return IncomingMqttMessage(topic.decode(), packet[end:], mid, bool(flags & 0x08), pairs, content_type.decode(), expiry_s)
 
 
@@ -101,7 +101,7 @@ def _number(packet: bytes, at: int) -> tuple[int, int]:
         number |= (byte & 0x7F) << 7 * count
         if byte < 0x80:
             return number, at + count + 1
-    raise ValueError("a message has a length without an end")
+    raise ValueError("a message has an unterminated length field")
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,9 +204,18 @@ class MqttConnection:
 
     def _check(self, least_s: int) -> None:
         for name, least, what in (
-            ("MaximumQoS", 1, "confirms no message; allow QoS 1"),
-            ("RetainAvailable", 1, "keeps no retained messages, in which bothends notes its topics; allow them"),
-            ("SessionExpiryInterval", least_s, "ends a session within a day of its worker's stop, with its events; raise that"),
+            ("MaximumQoS", 1, "does not acknowledge messages; allow QoS 1"),
+            (
+                "RetainAvailable",
+                1,
+                "does not keep retained messages, in which bothends stores its topic metadata; enable retained messages",
+            ),
+            (
+                "SessionExpiryInterval",
+                least_s,
+                "deletes a session and its events within a day after the worker stops; raise the server's limit for the "
+                "Session Expiry Interval",
+            ),
         ):
             if getattr(self.granted, name, least) < least:
                 self.close()
@@ -231,7 +240,7 @@ class MqttConnection:
         self._used_at = time.monotonic()
         if self._ended is not None and self._ended.value == _UNSUPPORTED_VERSION:
             self.close()
-            raise ConfigError(f"{self._where} does not speak MQTT 5; earlier versions have no headers")
+            raise ConfigError(f"{self._where} does not support MQTT 5; earlier versions have no headers")
         if self._ended is not None:
             raise self._failed(self._ended, denied=self.granted is None and self._ended.value in _DENIALS)
         if client.socket() is None:

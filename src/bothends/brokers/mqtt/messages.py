@@ -62,13 +62,13 @@ def encode(record: Outgoing) -> EncodedMessage:
     size = len(body) + len(record.topic) + sum(sizes) + 3 * len(sizes) + _FRAME_BYTES
     if max(sizes) > _TEXT_MAX:
         raise PublishError(
-            f"the key or a header has {max(sizes)} bytes as text, and MQTT takes {_TEXT_MAX}",
+            f"the key or a header has {max(sizes)} bytes as text, but MQTT allows at most {_TEXT_MAX}",
             blame=Blame.MESSAGE,
             reason="too_large",
         )
     if size > RECORD_BYTES_MAX:
         raise PublishError(
-            f"topic {record.topic!r}: a record of {size} bytes, at most {RECORD_BYTES_MAX} are taken",
+            f"topic {record.topic!r}: a record has {size} bytes, but the limit is {RECORD_BYTES_MAX}",
             blame=Blame.MESSAGE,
             reason="too_large",
         )

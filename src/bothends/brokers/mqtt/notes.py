@@ -106,8 +106,10 @@ class MqttMetadataStore:
         connection.subscribe(self._echo, retained=True)
         connection.until(
             lambda: has_all() or any(message.payload == end for message in connection.arrived),
-            otherwise=f"the retained message {self._echo!r} has not come back in time; if that lasts, check the server's "
-            "limits for retained messages, and that this user may read bothends/#",
+            otherwise=(
+                f"the retained message {self._echo!r} has not come back in time; if this persists, check the server's limits "
+                "for retained messages, and that this user may read bothends/#"
+            ),
         )
         connection.unsubscribe(self._echo)
         connection.tell([OutgoingMqttMessage(self._echo, b"", retain=True)])

@@ -78,8 +78,8 @@ def queue_limit(address: MqttConnectionSettings, probe: int) -> ConfigurationRis
     return ConfigurationRisk(
         "error",
         "queue_limit",
-        f"the MQTT server confirmed {confirmed + 1} messages for a session, and kept {kept}: "
-        f"a consumer that falls behind loses events without a report",
+        f"the MQTT server confirmed {confirmed + 1} messages for a session, but kept only {kept}: a consumer that falls "
+        "behind silently loses events",
         _NO_LIMIT,
     )
 
@@ -111,9 +111,10 @@ def _expiries(notes: MqttMetadataStore) -> Iterator[ConfigurationRisk]:
         yield ConfigurationRisk(
             "error",
             "message_expiry",
-            "the MQTT server lets messages expire, also the retained messages in which bothends notes its topics: "
-            f"{IDENTITY!r} in {identity.expiry_s / 3600:.1f} h",
-            "remove the server's limit for the Message Expiry Interval; once the notes are gone, run `bothends topics recover`",
+            "the MQTT server lets messages expire, including the retained messages in which bothends stores its topic "
+            f"metadata: {IDENTITY!r} expires in {identity.expiry_s / 3600:.1f} h",
+            "remove the server's limit for the Message Expiry Interval; if the retained messages have already expired, run "
+            "`bothends topics recover`",
         )
 
 
@@ -135,11 +136,14 @@ def server_risks(notes: MqttMetadataStore, probe: int) -> list[ConfigurationRisk
         what = f"the MQTT server has dropped {int(dropped)} messages of some clients since its start"
         risks.append(ConfigurationRisk("warning", "dropped", what, _NO_LIMIT))
     if system_values.get(_VERSION, b"").startswith(b"mosquitto"):
-        what = "Mosquitto confirms from memory: its crash loses the events since its last save"
-        fix = "use another broker for events that must outlive that; else set persistence true and a short autosave_interval"
+        what = "Mosquitto confirms messages before it writes them to disk: a crash loses the events since its last save"
+        fix = (
+            "use another broker for events that must survive a crash; otherwise set persistence true and a short "
+            "autosave_interval"
+        )
         return [*risks, ConfigurationRisk("error", "durability", what, fix)]
     what = "MQTT does not show whether the server stores what it confirms"
-    fix = "check that sessions and retained messages outlive a crash"
+    fix = "check that sessions and retained messages survive a crash"
     return [*risks, ConfigurationRisk("unknown", "durability", what, fix)]
 
 
@@ -151,7 +155,7 @@ def _filter_of(topic: str, number: int | str) -> str:
     if (topic_filter := queue_of(topic)) is None:
         return f"{topic}/{number}"
     if not 0 < len(topic_filter) <= _FILTER_MAX or not topic_filter.isprintable() or not _FILTER.fullmatch(topic_filter):
-        raise ConfigError(f"{topic[:100]!r} is no topic filter; write it like queue:tills/+/sales, without $share")
+        raise ConfigError(f"{topic[:100]!r} is not a valid topic filter; write it like queue:tills/+/sales, without $share")
     return topic_filter
 
 
@@ -177,7 +181,7 @@ class MqttAdmin:
             return note.id
         if self._has_topics():
             raise PublishError(
-                f"the MQTT server has topics, and does not send the retained message {IDENTITY!r}; if it was removed or has "
+                f"the MQTT server has topics, but does not send the retained message {IDENTITY!r}; if it was removed or has "
                 "expired, run: bothends topics recover",
                 blame=Blame.BROKER,
                 reason="unavailable",
@@ -295,7 +299,11 @@ class MqttAdmin:
                 self._report_loss(place, partition.number, connection)
             connection.subscribe(_filter_of(place.topic, partition.number))
             if not connection.resumed:
-                raise PublishError(f"a session of {place.topic!r} was begun anew", blame=Blame.BROKER, reason="unavailable")
+                raise PublishError(
+                    f"the server started a new session for {place.topic!r} instead of resuming the old session",
+                    blame=Blame.BROKER,
+                    reason="unavailable",
+                )
             unless_opened.pop_all()
         return MqttSessionReader(connection, partition)
 
@@ -310,7 +318,7 @@ class MqttAdmin:
                 consumer=place.group,
                 topic=place.topic,
                 partition=number,
-                effect="the events that it held, and those published since, are lost",
+                effect="the events that the session held, and those published since, are lost",
                 do="publish them again; let the server keep sessions on disk, without expiry",
             )
             self._notes.write(queue_note(place), replace(note, id=uuid.uuid4().hex))

@@ -56,9 +56,9 @@ class PubSubSettings:
         emulator = str(settings.pop("emulator", "false")).lower()
         self.emulator = emulator == "true"
         if emulator not in ("true", "false") or (self.emulator and not host):
-            raise ConfigError(f"{self.shown}: emulator is true or false, and true needs the emulator's host and port")
+            raise ConfigError(f"{self.shown}: emulator must be true or false, and true needs the emulator's host and port")
         if settings:
-            raise ConfigError(f"{self.shown}: unknown option {min(settings)!r}; there are emulator, lease_s and wait_s")
+            raise ConfigError(f"{self.shown}: unknown option {min(settings)!r}; the options are emulator, lease_s and wait_s")
 
     def _seconds(self, given: dict[str, Any], name: str, default: float, least: float, most: float) -> float:
         try:
@@ -66,7 +66,7 @@ class PubSubSettings:
         except (TypeError, ValueError):
             seconds = math.nan
         if not least <= seconds <= most:
-            raise ConfigError(f"{self.shown}: {name} is a number of seconds from {least:g} to {most:g}")
+            raise ConfigError(f"{self.shown}: {name} must be a number of seconds from {least:g} to {most:g}")
         return seconds
 
     @cached_property
@@ -84,7 +84,9 @@ class PubSubSettings:
         if (name := queue_of(place.topic)) is None:
             return self.subscriptions(place.group) + _legal(place.topic, 134)
         if (match := _SUBSCRIPTION.fullmatch(name)) is None:
-            raise ConfigError(f"{place.topic!r} is no subscription; write queue:ID or queue:projects/PROJECT/subscriptions/ID")
+            raise ConfigError(
+                f"{place.topic!r} is not a valid subscription name; write queue:ID or queue:projects/PROJECT/subscriptions/ID"
+            )
         return name if match[1] else f"projects/{self.project}/subscriptions/{name}"
 
 

@@ -70,7 +70,7 @@ def encode(record: Outgoing) -> EncodedMessage:
             attributes[attribute] = text
             layout.headers.append(attribute)
         elif re.search("[\ud800-\udfff]", name):
-            raise PublishError(f"the header name {name[:40]!r} is no UTF-8", blame=Blame.MESSAGE, reason="header")
+            raise PublishError(f"the header name {name[:40]!r} is not valid UTF-8", blame=Blame.MESSAGE, reason="header")
         else:
             layout.headers.append((name, value))
     ordering_key = _text(record.key or b"")
@@ -79,7 +79,7 @@ def encode(record: Outgoing) -> EncodedMessage:
     listed = json.dumps(msgspec.to_builtins(layout), separators=(",", ":"))  # ASCII, so it can be cut anywhere
     if len(listed) > len(_PARTS) * _TEXT_BYTES:
         raise PublishError(
-            f"key and headers need {len(listed)} bytes of attributes, and Pub/Sub has room for {len(_PARTS) * _TEXT_BYTES}",
+            f"key and headers need {len(listed)} bytes of attributes, but Pub/Sub allows at most {len(_PARTS) * _TEXT_BYTES}",
             blame=Blame.MESSAGE,
             reason="too_large",
         )
@@ -87,7 +87,7 @@ def encode(record: Outgoing) -> EncodedMessage:
     message = _Message(data=record.value or b"", attributes=attributes, ordering_key=ordering_key)
     if (size := message.ByteSize() + 5) > REQUEST_BYTES:  # with its tag and length in the request
         raise PublishError(
-            f"a message of {size} bytes, and Pub/Sub takes {REQUEST_BYTES}", blame=Blame.MESSAGE, reason="too_large"
+            f"a message has {size} bytes, but Pub/Sub allows at most {REQUEST_BYTES}", blame=Blame.MESSAGE, reason="too_large"
         )
     return EncodedMessage(message, size)
 

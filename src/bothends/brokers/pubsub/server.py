@@ -166,7 +166,9 @@ class PubSubAdmin:
         labels.setdefault(ID, uuid.uuid4().hex)  # another tool has made it
         request = {"subscription": {"name": subscription.name, "labels": labels}, "update_mask": {"paths": ["labels"]}}
         if self._unless("invalid" if self._target.emulator else "", "update_subscription", subscription.name, request) is None:
-            _log.debug("owner_not_recorded", subscription=subscription.name, reason="Google's emulator changes no labels")
+            _log.debug(
+                "owner_not_recorded", subscription=subscription.name, reason="Google's emulator does not support label updates"
+            )
 
     def reader(self, place: ConsumerQueueId, partition: Partition, wake: Callable[[], None]) -> Reader:
         target, subscription = self._target, self._subscription(place)
@@ -179,7 +181,10 @@ class PubSubAdmin:
         if topic is None:
             if self._target.endpoint != f"{GLOBAL}:443":
                 return []
-            what = "the global endpoint leads to the nearest region, and a key has order only within one"
+            what = (
+                "the global endpoint routes to the nearest region, and events with the same key are ordered only within one "
+                "region"
+            )
             return [ConfigurationRisk("warning", "region", what, f"write pubsub://REGION-{GLOBAL}/{self._target.project}")]
         path = self._target.topic(topic)
         settings = self._unless("unknown_topic", "get_topic", path, {"topic": path}) if queue_of(topic) is None else None
@@ -318,14 +323,15 @@ def topic_risks(topic: Any, endpoint: str) -> Iterator[ConfigurationRisk]:
         yield ConfigurationRisk(
             "warning",
             "topic-schema",
-            f"it refuses events that do not fit {topic.schema_settings.schema}, and those hold their keys in the outbox",
-            "see that the schema fits every type of this topic",
+            f"it rejects events that do not match {topic.schema_settings.schema}, and those events block their keys in the "
+            "outbox",
+            "make sure that the schema matches every event type of this topic",
         )
     if topic.kms_key_name:
         yield ConfigurationRisk(
             "unknown",
             "kms-key",
-            f"while Pub/Sub cannot use {topic.kms_key_name}, it takes and delivers nothing, and waiting events expire",
+            f"while Pub/Sub cannot use {topic.kms_key_name}, it neither accepts nor delivers events, and waiting events expire",
             "keep the key enabled, and give Pub/Sub's service agent the role cloudkms.cryptoKeyEncrypterDecrypter",
         )
     allowed = list(topic.message_storage_policy.allowed_persistence_regions)
@@ -334,7 +340,8 @@ def topic_risks(topic: Any, endpoint: str) -> Iterator[ConfigurationRisk]:
         yield ConfigurationRisk(
             "warning" if region is None else "error",
             "storage-region",
-            f"it takes and delivers events only in {', '.join(allowed)}, and the URL leads to {region or 'an unknown region'}",
+            f"it accepts and delivers events only in {', '.join(allowed)}, but the URL points to "
+            f"{region or 'an unknown region'}",
             f"write {allowed[0]}-pubsub.googleapis.com as the URL's host",
         )
 
@@ -344,7 +351,7 @@ def subscription_risks(subscription: Any) -> Iterator[ConfigurationRisk]:
         yield ConfigurationRisk(
             "warning",
             "dead-letter-policy",
-            "Pub/Sub takes a message out, and later ones of its key overtake it",
+            "Pub/Sub moves a message to its dead-letter topic, and later messages with the same key overtake it",
             "remove the policy: bothends keeps dead letters in your database",
         )
     if "expiration_policy" not in subscription or subscription.expiration_policy.ttl:
@@ -356,7 +363,10 @@ def subscription_risks(subscription: Any) -> Iterator[ConfigurationRisk]:
         )
     if subscription.filter:
         yield ConfigurationRisk(
-            "warning", "filter", f"it drops events that do not match {subscription.filter}", "see that all handled types match"
+            "warning",
+            "filter",
+            f"it drops events that do not match {subscription.filter}",
+            "make sure that the filter matches all event types that the consumer handles",
         )
     if _transforms(subscription):
         yield _TRANSFORM

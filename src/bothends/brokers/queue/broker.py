@@ -56,7 +56,7 @@ class ConsumerQueueManager:
             with self.server() as server:
                 return server.create(ConsumerQueueId(group, topic))
         if self.state(group, topic) is None:
-            raise ConfigError(f"{topic!r}: there is no such queue; declare it in the program that fills it")
+            raise ConfigError(f"{topic!r}: there is no such queue; declare it in the program that publishes to it")
         return False
 
     def unread(self, group: str, topics: Sequence[str]) -> dict[str, QueueState]:
@@ -168,7 +168,7 @@ class QueueBroker(ABC):
             with self.queues.server() as server:
                 return server.topic(name)
         if self.queues.state("", name) is None:
-            return TopicState("missing", detail="there is no such queue: the program that fills it declares it")
+            return TopicState("missing", detail="there is no such queue: the program that publishes to it must declare it")
         return TopicState("ok", 1)
 
     def topic_ids(self, names: Sequence[str]) -> dict[str, str]:
@@ -183,7 +183,7 @@ class QueueBroker(ABC):
 
     def delete_topic(self, name: str) -> None:
         if queue_of(name) is not None:
-            raise ConfigError(f"{name!r} belongs to the program that fills it; delete it there")
+            raise ConfigError(f"{name!r} belongs to the program that publishes to it; delete it there")
         with self.queues.server() as server:
             server.delete_topic(name)
 

@@ -270,7 +270,7 @@ def _release(tickets: Sequence[Ticket], queue: Queue) -> None:
     try:
         queue.release(tickets)
     except PublishError as error:
-        _log.debug("messages_not_released", error=error, effect="they come again when their leases end")
+        _log.debug("messages_not_released", error=error, effect="the messages are redelivered when their leases expire")
 
 
 def _not_renewed(leases: Sequence[tuple[int, _MessageLease]]) -> None:

@@ -139,7 +139,7 @@ class MemoryQueueServer:
     def risks(self, topic: str | None) -> list[ConfigurationRisk]:
         if topic:
             return []
-        return [ConfigurationRisk("error", "persistence", "its events end with the process", "use it in tests only")]
+        return [ConfigurationRisk("error", "persistence", "its events are lost when the process exits", "use it in tests only")]
 
     def resources(self, topic: str, groups: Sequence[str]) -> list[Resource]:
         return [Resource("topic", topic, {}), *(Resource("queue", f"{group} {topic}", {"topic": topic}) for group in groups)]

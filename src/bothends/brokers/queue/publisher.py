@@ -80,8 +80,8 @@ class QueuePublisher:
         self._open()
         if self._unreported + len(records) > _QUEUED_MAX:
             raise PublishError(
-                f"no room for {len(records)} records: {self._unreported} of at most {_QUEUED_MAX} wait for the "
-                f"broker; send again later",
+                f"no capacity for {len(records)} more records: {self._unreported} of at most {_QUEUED_MAX} are already "
+                "waiting for the broker; send again later",
                 blame=Blame.BROKER,
                 reason="full",
             )
@@ -237,7 +237,9 @@ class QueuePublisher:
 
     def _open(self) -> ClientThreadPool[Sender]:
         if self._threads is None:
-            raise PublishError("this publisher is closed; ask the broker for a new one", blame=Blame.BROKER, reason="closed")
+            raise PublishError(
+                "this publisher is closed; create a new publisher from the broker", blame=Blame.BROKER, reason="closed"
+            )
         return self._threads
 
 

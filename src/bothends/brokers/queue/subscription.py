@@ -144,11 +144,11 @@ class QueueSubscription:
         before, self._refusals[partition] = self._refusals.get(partition), error
         if error.blame is Blame.TOPIC and (before is None or before.blame is not Blame.TOPIC):
             if error.reason == "unavailable":
-                fix = "what the reason says"
+                fix = "see the reason field"
             elif queue_of(partition.topic) is None:
                 fix = "bothends topics create"
             else:
-                fix = "declare the queue in the program that fills it, and let this user read it"
+                fix = "declare the queue in the program that publishes to it, and let this user read it"
             _log.warning("topic_unavailable", consumer=self._group, topic=partition.topic, reason=str(error), do=fix)
 
     def _take(self, max_records: int) -> list[Record]:
@@ -281,21 +281,21 @@ def check_consumer(consumer: _ConsumerSettingsProtocol, broker: Broker) -> None:
     foreign = [topic for topic in consumer.topics if queue_of(topic) is not None]
     if foreign and not broker.features.queues:
         raise ConfigError(
-            f"consumer {name} reads {', '.join(foreign)}, and bothends reads no queues at {url}; give it a "
-            f"topic, or use a broker with queues, such as RabbitMQ (amqp://)"
+            f"consumer {name} reads {', '.join(foreign)}, but bothends cannot read queues at {url}; give the consumer a "
+            "topic, or use a broker with queues, such as RabbitMQ (amqp://)"
         )
     if broker.features.positions:
         if foreign and consumer.ordered:
             raise _no_order(name, foreign[0])
     elif consumer.topics and (consumer.start != "earliest" or consumer.at_most_once):
         raise ConfigError(
-            f"consumer {name}: {url} has no positions, and a queue gets the events since it was made; remove "
-            f"start= and at_most_once="
+            f"consumer {name}: {url} has no positions, and a queue receives the events that are published after its creation; "
+            "remove start= and at_most_once="
         )
     elif format is not None and not consumer.built_in and (format.key is not None or format.id is ForeignJson.POSITION):
         raise ConfigError(
-            f"consumer {name}: {url} has no positions, and keeps order only by its own keys; give the format no "
-            f"key=, and as its id= a field or ForeignJson.BODY_HASH"
+            f"consumer {name}: {url} has no positions, and orders messages only by its own keys; remove key= from the format, "
+            "and set its id= to a field or to ForeignJson.BODY_HASH"
         )
 
 
@@ -305,8 +305,9 @@ def check_order(group: str, state: QueueState) -> None:
         raise _no_order(group, state.name)
     if has_low_limit(state):
         raise ConfigError(
-            f"consumer {group}: {state.name!r} takes a message out after {state.deliveries_max} deliveries, and each kill of "
-            f"a worker counts for all that it had taken; raise that limit to {DELIVERIES_MIN} or more, or remove it"
+            f"consumer {group}: {state.name!r} removes a message after {state.deliveries_max} deliveries, and a worker crash "
+            f"counts as a delivery for every message that the worker had fetched; raise that limit to {DELIVERIES_MIN} or "
+            "more, or remove it"
         )
 
 
@@ -316,6 +317,6 @@ def has_low_limit(state: QueueState) -> bool:
 
 def _no_order(consumer: str, queue: str) -> ConfigError:
     return ConfigError(
-        f"consumer {consumer}: workers that share {queue!r} keep no order, not even of one key; if its handlers "
-        f"need none, say ordered=False"
+        f"consumer {consumer}: workers that share {queue!r} do not preserve order, even within one key; if the handlers do "
+        "not need ordering, set ordered=False"
     )

@@ -39,7 +39,7 @@ def settings_of(url: str, options: dict[str, Any]) -> tuple[RabbitClusterConnect
     try:
         retention = RabbitStreamRetention(keep_s, float(settings.pop("segment_mb", 100)))
         if not 0 < retention.segment_mb < math.inf:
-            raise ValueError("segment_mb is more than 0")
+            raise ValueError("segment_mb must be greater than 0")
         _, hosts, path, _ = parts_of(address)
         login, nodes = address.removesuffix(hosts + path), hosts.split(",")
         if len(nodes) > 1 and not all(nodes):
@@ -123,14 +123,14 @@ class RabbitBroker(RecordsBroker):
                     raise
                 return TopicState("denied", detail=str(error))
         if name != TO_QUEUES and self._waiting(name) is None:
-            return TopicState("missing", detail="there is no such queue: the program that fills it declares it")
+            return TopicState("missing", detail="there is no such queue: the program that publishes to it must declare it")
         return TopicState("ok", 1)
 
     def create_topic(self, name: str, partitions: int) -> bool:
         if queue_of(name) is None:
             return super().create_topic(name, partitions)
         if name != TO_QUEUES and self._waiting(name) is None:
-            raise ConfigError(f"{name!r}: there is no such queue; declare it in the program that fills it")
+            raise ConfigError(f"{name!r}: there is no such queue; declare it in the program that publishes to it")
         return False
 
     def lag(self, group: str, topics: Sequence[str]) -> list[Lag]:

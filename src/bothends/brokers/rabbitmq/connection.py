@@ -112,8 +112,8 @@ def unavailable(error: object) -> PublishError:
         )
     if isinstance(error, NoFreeChannels):
         return PublishError(
-            "RabbitMQ: this connection has no channel left, and needs one for each partition or queue that it reads, and some "
-            "more; raise the server's channel_max, or run more workers",
+            "RabbitMQ: this connection has no channel left, and needs one for each partition or queue that it reads, plus a "
+            "few more; raise the server's channel_max, or run more workers",
             blame=Blame.BROKER,
             reason="refused",
         )
@@ -157,7 +157,7 @@ class RabbitConnection:
             self._pika.ioloop.close()
 
     def _on_blocked(self, _: object, frame: Any) -> None:
-        self.blocked_by = f"it takes no messages now: {frame.method.reason or 'it does not say why'}"
+        self.blocked_by = f"it is blocking publishers: {frame.method.reason or 'it does not say why'}"
 
     def _on_unblocked(self, _: object, __: object) -> None:
         self.blocked_by = ""

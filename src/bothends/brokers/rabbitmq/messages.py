@@ -105,14 +105,16 @@ def message_of(record: Outgoing, partition: int) -> tuple[str, str | bytes, byte
             name = f"{_AGAIN}{len(headers):06}-{name}"
         if not _is_short(name):
             raise PublishError(
-                f"the header name {name[:40]!r}... has more than {_SHORT_MAX} bytes: RabbitMQ takes no more",
+                f"the header name {name[:40]!r}... has more than {_SHORT_MAX} bytes, which is RabbitMQ's limit",
                 blame=Blame.MESSAGE,
                 reason="header",
             )
         headers[name] = _text(value)
     if size > _HEADERS_MAX:
         raise PublishError(
-            f"key and headers have {size} bytes, and RabbitMQ takes {_HEADERS_MAX}", blame=Blame.MESSAGE, reason="too_large"
+            f"key and headers have {size} bytes, but RabbitMQ allows at most {_HEADERS_MAX}",
+            blame=Blame.MESSAGE,
+            reason="too_large",
         )
     known: dict[str, Any] = {
         field: text for field, name in ATTRIBUTES if isinstance(text := headers.get(name), str) and _is_short(text)
@@ -124,7 +126,8 @@ def message_of(record: Outgoing, partition: int) -> tuple[str, str | bytes, byte
     # encoded size.
     if size + _SHORT_MAX * len(headers) > _HEADERS_MAX and (size := sum(map(len, properties.encode()))) > _PROPERTIES_MAX:
         raise PublishError(
-            f"key and headers have {size} bytes when encoded, and RabbitMQ takes {_PROPERTIES_MAX}; send fewer headers",
+            f"key and headers have {size} bytes when encoded, but RabbitMQ allows at most {_PROPERTIES_MAX}; send fewer "
+            "headers",
             blame=Blame.MESSAGE,
             reason="too_large",
         )

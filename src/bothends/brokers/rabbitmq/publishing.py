@@ -88,10 +88,12 @@ class PublisherConfirmChannel:
                 "reply_undeliverable",
                 request=properties.correlation_id,
                 to=method.routing_key,
-                effect="its queue is gone; the caller gets the stored reply if it repeats the request",
+                effect="the reply queue no longer exists; the caller gets the stored reply if it repeats the request",
             )
             return
-        self._refuse(f"exchange {method.exchange!r} leads to no stream any more; if that lasts, run: bothends topics create")
+        self._refuse(
+            f"exchange {method.exchange!r} is no longer bound to a stream; if this persists, run: bothends topics create"
+        )
 
     def _on_confirm(self, frame: Any) -> None:
         tag = frame.method.delivery_tag
@@ -132,7 +134,7 @@ class PublisherConfirmChannel:
             _log.warning(
                 "reply_undeliverable",
                 replies=len(rejected),
-                effect="its queue is full; the caller gets the stored reply if it repeats the request",
+                effect="the reply queue is full; the caller gets the stored reply if it repeats the request",
             )
         return rejected <= self._replies
 

@@ -48,7 +48,7 @@ class ExternalRabbitQueues:
 
     def create(self, group: str, topic: str) -> bool:
         if self.state(group, topic) is None:
-            raise ConfigError(f"{topic!r}: there is no such queue; declare it in the program that fills it")
+            raise ConfigError(f"{topic!r}: there is no such queue; declare it in the program that publishes to it")
         return False
 
     def resources(self, topic: str, groups: Sequence[str]) -> list[Resource]:
@@ -72,7 +72,9 @@ class ExternalRabbitQueues:
 
 def _name(topic: str) -> str:
     if (name := queue_of(topic)) is None:
-        raise ConfigError(f"{topic!r} is read from its streams: give it and each queue:NAME different consumers")
+        raise ConfigError(
+            f"{topic!r} is a topic, which is read from streams: use separate consumers for this topic and for queue:NAME"
+        )
     return name
 
 
@@ -137,14 +139,14 @@ class _RabbitQueueReaderFactory:
         return QueueState(name, ordered=False, waiting=int(declared.method.message_count))
 
     def set_owner(self, place: ConsumerQueueId, database: DatabaseId) -> None:
-        raise ConfigError(f"{place.topic!r} belongs to the program that fills it")
+        raise ConfigError(f"{place.topic!r} belongs to the program that publishes to it")
 
     def reader(self, place: ConsumerQueueId, partition: Partition, wake: Callable[[], None]) -> Reader:
         topic, connection = place.topic, self._connected()
         if _is_stream(connection, _name(topic)):
             raise ConfigError(
-                f"{topic!r} is a stream, and a worker would miss what comes while it is down: bind a quorum queue to the "
-                f"exchange that fills the stream and read that, or read the exchange as a topic"
+                f"{topic!r} is a stream, and a worker would miss the messages that arrive while it is down: bind a quorum "
+                "queue to the exchange that fills the stream and read that, or read the exchange as a topic"
             )
         before = self._last[topic].problem if topic in self._last else None
         reader = self._last[topic] = _RabbitQueueReader(connection, partition, self._offsets[topic], wake)
@@ -217,12 +219,15 @@ class _RabbitQueueReader(RabbitChannelReceiver):
         if not (self.is_open and self._connection.is_open):
             if self.timed_out:
                 self.problem = PublishError(
-                    f"{self._partition.topic!r}: RabbitMQ has taken its messages back, so a handler that runs for that long "
-                    f"never commits; raise consumer_timeout above the consumer's timeout_s, unless the consumer is paused",
+                    f"{self._partition.topic!r}: RabbitMQ has requeued its messages after consumer_timeout, so a handler that "
+                    "runs for that long never commits; raise consumer_timeout above the consumer's timeout_s, unless the "
+                    "consumer is paused",
                     blame=Blame.TOPIC,
                     reason="unavailable",
                 )
-            raise QueueLost("the server has ended the reading, or the connection was lost", deleted=self._was_deleted())
+            raise QueueLost(
+                "the server has cancelled the subscription, or the connection was lost", deleted=self._was_deleted()
+            )
         if not self._stopping and may_begin() and (prefetch := self._better_prefetch(most)):
             try:
                 self.consume(prefetch)

@@ -256,8 +256,8 @@ def _too_large(records: Sequence[Outgoing], most: int) -> dict[int, PublishError
     if first is None:
         raise unavailable(f"it has refused an earlier message of more than {most} bytes")
     error = PublishError(
-        f"a body of {len(records[first].value or b'')} bytes, and RabbitMQ takes {most}; raise the server's max_message_size, "
-        f"or make the event smaller",
+        f"the body has {len(records[first].value or b'')} bytes, but RabbitMQ accepts at most {most}; raise the server's "
+        "max_message_size, or make the event smaller",
         blame=Blame.MESSAGE,
         reason="too_large",
     )

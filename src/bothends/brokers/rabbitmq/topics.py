@@ -90,8 +90,8 @@ def decoded(name: str, note: bytes, kind: type[T]) -> T:
         return msgspec.json.decode(note, type=kind)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise ConfigError(
-            f"bothends needs the stream {name!r} for a note, and another program has written to it ({error}): "
-            f"give one of the two another name"
+            f"bothends needs the stream {name!r} for its metadata, but another program has written to it ({error}): give one "
+            "of the two another name"
         ) from error
 
 
@@ -170,7 +170,7 @@ class RabbitMetadataStore:
             return body
         self.publish(name, body)
         if (note := self.read(name, written=True)) is None:
-            raise unavailable(f"the note {name!r} has not arrived within {_WRITTEN_S:g} s")
+            raise unavailable(f"the metadata in {name!r} has not arrived within {_WRITTEN_S:g} s")
         return note
 
     def remove(self, name: str) -> None:

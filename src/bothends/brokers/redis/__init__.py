@@ -34,14 +34,14 @@ class RedisBroker(RecordsBroker):
         settings = {name: value for name, value in (dict(parse_qsl(query)) | options).items() if name not in _FORM_OF_ANSWERS}
         self._keep_s, persistence = keep_s_of(settings, url), settings.pop("persistence", "checked")
         if persistence not in ("checked", "unchecked"):
-            raise ConfigError(f"{mask(url)}: persistence is checked or unchecked")
+            raise ConfigError(f"{mask(url)}: persistence must be checked or unchecked")
         self._persistent = persistence == "checked"
         self._written: set[str] = set()
         self._address = f"{address}?{urlencode(settings)}" if settings else address
         try:
             connect(self._address).connection_pool.make_connection()  # its error names an unknown option
         except (ValueError, TypeError) as error:
-            raise ConfigError(f"{mask(url)} is no URL that redis-py can use: {error}") from error
+            raise ConfigError(f"{mask(url)} is not a URL that redis-py can use: {error}") from error
 
     def open_records(self) -> RedisRecordLog:
         return RedisRecordLog(

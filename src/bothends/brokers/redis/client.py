@@ -201,23 +201,23 @@ def warnings_of(client: Any, info: dict[str, str]) -> Iterator[ConfigurationRisk
         yield ConfigurationRisk(
             "unknown",
             "eviction",
-            "INFO is denied, so a server that evicts or forgets streams is not refused",
-            "grant +info, or see that appendonly is yes and that maxmemory-policy is not allkeys-*",
+            "INFO is denied, so bothends cannot check whether the server evicts streams or loses them on restart",
+            "grant +info, or make sure that appendonly is yes and that maxmemory-policy is not allkeys-*",
         )
     if server_ms(client) is None:
-        yield ConfigurationRisk("warning", "clock", "TIME is denied, so this user removes no expired records", "grant +time")
+        yield ConfigurationRisk("warning", "clock", "TIME is denied, so this user cannot remove expired records", "grant +time")
     if 0 < 0.8 * int(info.get("maxmemory", 0)) < int(info.get("used_memory", 0)):
         yield ConfigurationRisk(
             "warning",
             "memory",
-            "more than 80 % of maxmemory is used, and a full server takes no events",
+            "more than 80 % of maxmemory is used, and a full server rejects events",
             "raise maxmemory, or keep records for a shorter time",
         )
     if int(info.get("connected_slaves", 0)):
         yield ConfigurationRisk(
             "warning",
             "asynchronous-standby",
-            "writes wait for no replica, so a failover can lose the latest events",
+            "writes do not wait for a replica, so a failover can lose the latest events",
             "restart a failed primary instead of promoting a replica",
         )
     try:
@@ -226,7 +226,10 @@ def warnings_of(client: Any, info: dict[str, str]) -> Iterator[ConfigurationRisk
         syncs = []
     if not syncs or info.get("aof_enabled") != "1":
         yield ConfigurationRisk(
-            "unknown", "fsync", "it does not show when events reach the disk", "ask what a power failure can lose"
+            "unknown",
+            "fsync",
+            "it does not show when events reach the disk",
+            "ask the server's operator how much data a power failure can lose",
         )
     elif syncs != [b"always"]:
         yield ConfigurationRisk(

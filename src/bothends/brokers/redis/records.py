@@ -519,9 +519,9 @@ def _too_large(partition: Partition, id: bytes) -> PublishError:
 def _deleted(partition: Partition, offset: int, extent: RedisStreamInfo) -> PositionLost:
     topic, number = partition
     what = (
-        f"another program has deleted the entry {id_of(extent.deleted)}, and maybe earlier ones, before this consumer read "
-        f"it (XDEL). Go on with: bothends consumers reset CONSUMER --topic {topic} --partition {number} "
-        f"--to {extent.deleted + 1}"
+        f"another program has deleted the entry {id_of(extent.deleted)}, and maybe earlier ones, before this consumer read it "
+        f"(XDEL). To continue, run: bothends consumers reset CONSUMER --topic {topic} --partition {number} --to "
+        f"{extent.deleted + 1}"
     )
     return PositionLost(topic, number, position=offset, low=extent.deleted + 1, high=extent.high, what=what)
 

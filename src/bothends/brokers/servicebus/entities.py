@@ -101,7 +101,7 @@ class ServiceBusAdmin:
                 raise
 
     def _get_topic(self, name: str) -> Any:
-        return _of_its_kind(self._admin.get_topic, name, "a queue has that name; give the topic another one")
+        return _of_its_kind(self._admin.get_topic, name, "a queue has that name; give the topic another name")
 
     def _topic(self, name: str) -> Any:
         return _unless("unknown_topic", name, lambda: self._get_topic(name))
@@ -118,7 +118,9 @@ class ServiceBusAdmin:
         if settings.status in ("Disabled", "SendDisabled"):
             return TopicState("denied", detail="the topic is disabled; set its status to Active")
         if settings.enable_partitioning:
-            return TopicState("denied", detail="the topic is partitioned, and takes no batches; create it without partitioning")
+            return TopicState(
+                "denied", detail="the topic is partitioned, and does not accept batches; create it without partitioning"
+            )
         return TopicState("ok", 1)
 
     def create_topic(self, name: str) -> bool:
@@ -337,14 +339,15 @@ def topic_risks(name: str, settings: Any, message_bytes: int) -> Iterator[Config
         yield ConfigurationRisk(
             "warning",
             "servicebus-duplicate-window",
-            f"for {window}, {name} confirms and drops an exact copy of an event, also one that you publish again on purpose",
+            f"for {window}, {name} confirms and drops an exact duplicate of an event, even if you resend the event on purpose",
             "set DuplicateDetectionHistoryTimeWindow to ten minutes",
         )
     if (kilobytes := settings.max_message_size_in_kilobytes) and kilobytes * 1024 < message_bytes:
         yield ConfigurationRisk(
             "warning",
             "servicebus-message-size",
-            f"{name} takes {kilobytes} KB, and the URL allows {message_bytes} bytes, so `add` accepts events that it refuses",
+            f"{name} accepts {kilobytes} KB, but the URL allows {message_bytes} bytes, so `add` accepts events that Service "
+            "Bus rejects",
             "lower message_bytes in the URL, or raise MaxMessageSizeInKilobytes",
         )
 
@@ -357,16 +360,16 @@ def queue_risks(name: str, settings: Any, counts: Any, rules: Sequence[Any]) -> 
         yield ConfigurationRisk(
             "warning",
             "servicebus-dead-letters",
-            f"the service has moved {counts.dead_letter_message_count} messages of "
-            f"{name} to its own dead-letter queue, which bothends does not read",
+            f"Service Bus has moved {counts.dead_letter_message_count} messages of {name} to its own dead-letter queue, which "
+            "bothends does not read",
             "send them again, with a session id",
         )
     if settings.forward_dead_lettered_messages_to:
         yield ConfigurationRisk(
             "warning",
             "servicebus-forwarded-dead-letters",
-            f"what the service takes out of {name} goes to {settings.forward_dead_lettered_messages_to}, "
-            "where bothends does not count it",
+            f"Service Bus forwards the dead-lettered messages of {name} to {settings.forward_dead_lettered_messages_to}, "
+            "where bothends does not count them",
             "watch that queue, or remove ForwardDeadLetteredMessagesTo",
         )
     filters = [rule.filter for rule in rules]
@@ -394,6 +397,6 @@ def _idle_deletion(name: str, settings: Any) -> Iterator[ConfigurationRisk]:
         yield ConfigurationRisk(
             "error",
             "servicebus-auto-delete",
-            f"the service deletes {name} with its messages after {settings.auto_delete_on_idle} without use",
+            f"Service Bus deletes {name} with its messages after {settings.auto_delete_on_idle} without use",
             "remove AutoDeleteOnIdle",
         )

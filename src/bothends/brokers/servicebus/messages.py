@@ -60,8 +60,8 @@ def encode(message_bytes: int, record: Outgoing) -> EncodedMessage:
     size = len(record.value or b"") + sum(sizes) + _MESSAGE_BYTES
     if size > message_bytes + _SLACK_BYTES or max(sizes) > _PROPERTY_MAX or sum(sizes) > _PROPERTIES_MAX:
         raise PublishError(
-            f"the message has {size} bytes, {sum(sizes)} of them in headers; Service Bus takes {message_bytes}, "
-            f"{_PROPERTIES_MAX} in headers and {_PROPERTY_MAX} in one; store the data elsewhere, and send its address",
+            f"the message has {size} bytes, {sum(sizes)} of them in headers; Service Bus allows {message_bytes} in total, "
+            f"{_PROPERTIES_MAX} in headers and {_PROPERTY_MAX} in one header; store the data elsewhere, and send its address",
             blame=Blame.MESSAGE,
             reason="too_large",
         )

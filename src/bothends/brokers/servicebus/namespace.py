@@ -113,16 +113,17 @@ class _PlainHttpTransport(RequestsTransport):  # type: ignore[misc, unused-ignor
 
 
 class Namespace:
-    """Any thread may use this. Each client that it makes belongs to one thread."""
+    """Creates the clients for a Service Bus namespace. Any thread may use this object, but each client belongs to one
+    thread."""
 
     def __init__(self, url: str, **given: object) -> None:
         user, self._authority, path, query = parts_of(url)
         options, error_prefix = dict(parse_qsl(query, keep_blank_values=True)), f"{mask(url)}: "
         options |= {name: str(value).lower() for name, value in given.items()}
         if unknown := sorted(options.keys() - {"tls", *_NUMBERS}):
-            raise ConfigError(f"{error_prefix}unknown option {unknown[0]!r}; there are tls, {', '.join(_NUMBERS)}")
+            raise ConfigError(f"{error_prefix}unknown option {unknown[0]!r}; the options are tls, {', '.join(_NUMBERS)}")
         if options.get("tls", "true") not in ("true", "false"):
-            raise ConfigError(f"{error_prefix}tls is true or false")
+            raise ConfigError(f"{error_prefix}tls must be true or false")
         self._tls = options.get("tls") != "false"
         self.lease_s, self.wait_s, sessions, size = (_number(error_prefix, name, options) for name in _NUMBERS)
         self.sessions, self.message_bytes = int(sessions), int(size)
@@ -136,10 +137,10 @@ class Namespace:
         self.host = host.lower()
         if ";" in policy + key:
             raise ConfigError(
-                f"{error_prefix}POLICY and KEY have no ';'; take them from SharedAccessKeyName and SharedAccessKey"
+                f"{error_prefix}POLICY and KEY must not contain ';'; take them from SharedAccessKeyName and SharedAccessKey"
             )
         if self._tls and port not in ("", "5671"):
-            raise ConfigError(f"{error_prefix}the SDK knows only port 5671 with TLS; for an emulator, add tls=false")
+            raise ConfigError(f"{error_prefix}the SDK supports only port 5671 with TLS; for an emulator, add tls=false")
         if not self._tls and not user:
             raise ConfigError(f"{error_prefix}tls=false is for emulators, and needs POLICY:KEY@ before the host")
         self._secret = user and (
@@ -185,7 +186,7 @@ def _number(error_prefix: str, name: str, options: dict[str, str]) -> float:
     default, low, high = _NUMBERS[name]
     text = options.get(name, str(default))
     if not re.fullmatch(r"[0-9]+(\.[0-9]+)?", text) or not low <= float(text) <= high:
-        raise ConfigError(f"{error_prefix}{name} is a number from {low} to {high}, not {text!r}")
+        raise ConfigError(f"{error_prefix}{name} must be a number from {low} to {high}, not {text!r}")
     return float(text)
 
 
@@ -216,7 +217,7 @@ class CachingTokenCredential:
             finally:
                 self._asking.release()
         if self._token is None or (self._failure and not self._lasts(0)):
-            raise ClientAuthenticationError(self._failure or f"Microsoft Entra has given no token within {_WAIT_S:g} s")
+            raise ClientAuthenticationError(self._failure or f"Microsoft Entra did not return a token within {_WAIT_S:g} s")
         return self._token
 
     def _lasts(self, seconds: float) -> bool:

@@ -209,7 +209,7 @@ class ServiceBusSessionReader:
                 else admin.get_queue_runtime_properties(address.name)
             )
         if str(counts.created_at_utc or "") != self._source.id:
-            raise PublishError(f"{address} was deleted and made anew", blame=Blame.TOPIC, reason="unknown_topic")
+            raise PublishError(f"{address} was deleted and created again", blame=Blame.TOPIC, reason="unknown_topic")
 
     def _turn(self) -> bool:
         """Waits for a session, and reads it. Returns whether this thread goes on."""
@@ -260,7 +260,7 @@ class ServiceBusSessionReader:
         try:
             self._read(receiver, state)
         except (SessionLockLostError, MessageLockLostError):
-            why = "its lock has ended"
+            why = "its lock has expired"
         finally:
             with self._lock:
                 self._hands.discard(state)
@@ -326,7 +326,7 @@ class ServiceBusSessionReader:
             for delivery, message in zip(taken, messages, strict=True):
                 offset = delivery.record.origin.offset
                 if offset in self._unsettled or offset in state.held:
-                    self._lost = self._lost or QueueLost("a message has come again, so its lock had ended")
+                    self._lost = self._lost or QueueLost("a message was redelivered, so its lock had expired")
                     break
                 ignore_lock_time(message)
                 state.held[offset], self._unsettled[offset] = _LockedMessage(message, now_s), state

@@ -76,7 +76,9 @@ def options_of(url: str, more: Mapping[str, Any]) -> SqsUrlOptions:
     if path.strip("/") or (host and not _HOST.fullmatch(host)) or (user and not (key and secret)):
         raise ConfigError(f"{mask(url)}: write sqs://?region=eu-west-1, or sqs://KEY:SECRET@HOST:PORT?region=eu-west-1")
     if unknown := sorted(settings.keys() - _FORMS.keys() - _SECONDS.keys()):
-        raise ConfigError(f"{mask(url)}: {unknown[0]!r} is no option; there are {', '.join([*_FORMS, *_SECONDS])}")
+        raise ConfigError(
+            f"{mask(url)}: {unknown[0]!r} is not a valid option; the options are {', '.join([*_FORMS, *_SECONDS])}"
+        )
     for name, (pattern, form) in _FORMS.items():
         if name in settings and not re.fullmatch(pattern, settings[name]):
             raise ConfigError(f"{mask(url)}: {name} must be {form}")
@@ -119,7 +121,9 @@ def error_of(about: str, code: str, message: str) -> PublishError:
     if "throttl" in short.lower() or short in ("OverLimit", "RequestLimitExceeded"):
         return PublishError(text, blame=Blame.BROKER, reason="throttled")
     if short in _CREDENTIALS:
-        return PublishError(f"AWS refuses the credentials, or this clock: {text}", blame=Blame.BROKER, reason="denied")
+        return PublishError(
+            f"AWS rejects the credentials, or this machine's clock is wrong: {text}", blame=Blame.BROKER, reason="denied"
+        )
     if short in _MISSING:
         return PublishError(f"{text}; see: bothends topics create", blame=Blame.TOPIC, reason="unknown_topic")
     if short in _DENIED or short.lower().startswith("kms") or (short in _INVALID and "TopicArn" in message):
@@ -150,7 +154,7 @@ class AwsClientFactory:
             retries={"mode": "standard", "total_max_attempts": 1},
         )
         if not self._using.acquire(timeout=time_left(PATIENT_S)):
-            raise unavailable("the search for credentials has not ended")
+            raise unavailable("the credential lookup has not finished")
         try:
             if self._session is None:
                 self._session = boto3.Session(options.key, options.secret, region_name=options.region)
@@ -164,7 +168,9 @@ class AwsClientFactory:
         except (ProfileNotFound, PartialCredentialsError) as error:
             raise ConfigError(f"boto3 cannot use its settings: {error}") from error
         except (BotoCoreError, ClientError) as error:
-            raise unavailable(f"boto3 gets no credentials; give this process a role, or set AWS_PROFILE: {error}") from error
+            raise unavailable(
+                f"boto3 cannot obtain credentials; give this process a role, or set AWS_PROFILE: {error}"
+            ) from error
         finally:
             self._using.release()
 
@@ -198,7 +204,7 @@ class AwsClientCache:
                 self.account.id = str(self.call("sts.get_caller_identity", "the account")["Account"])
             except PublishError as error:
                 raise PublishError(
-                    f"{error}; account= in the URL spares this request to STS",
+                    f"{error}; set account= in the URL to avoid this STS request",
                     blame=Blame.BROKER,
                     reason=error.reason if error.blame is Blame.BROKER else "unavailable",
                 ) from error

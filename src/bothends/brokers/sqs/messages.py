@@ -89,7 +89,7 @@ def encode(record: Outgoing) -> EncodedMessage:
     try:
         digest = digest_of(record)
     except UnicodeEncodeError as error:
-        raise PublishError(f"a header name is no UTF-8: {error}", blame=Blame.MESSAGE, reason="header") from error
+        raise PublishError(f"a header name is not valid UTF-8: {error}", blame=Blame.MESSAGE, reason="header") from error
     packed: dict[str, Any] = {"headers": [(name, _packed(value)) for name, value in record.headers]}
     if record.key is not None:
         packed["key"] = _packed(record.key)
@@ -109,8 +109,8 @@ def encode(record: Outgoing) -> EncodedMessage:
     size = len(body.encode()) + sum(len(name) + len("String") + len(value.encode()) for name, value in attributes.items())
     if size > BYTES_MAX:
         raise PublishError(
-            f"topic {record.topic!r}: body and attributes have {size} bytes, and SNS takes {BYTES_MAX}; store "
-            f"the data elsewhere and send its address",
+            f"topic {record.topic!r}: body and attributes have {size} bytes, but SNS allows at most {BYTES_MAX}; store the "
+            "data elsewhere and send its address",
             blame=Blame.MESSAGE,
             reason="too_large",
         )

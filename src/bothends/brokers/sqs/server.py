@@ -90,8 +90,8 @@ class SqsAdmin:
         created = self._call("sns.create_topic", f"topic {name!r}", PATIENT_S, Name=topic_name(name), Attributes=layout.TOPIC)
         if created["TopicArn"] != self._topic_arn(name):
             raise ConfigError(
-                f"these credentials have made {created['TopicArn']}, and the URL names the account "
-                f"{self._clients.account_id()}; delete that topic, and use credentials of this account"
+                f"these credentials have created {created['TopicArn']}, but the URL names the account "
+                f"{self._clients.account_id()}; delete that topic, and use credentials for the account in the URL"
             )
         return True
 
@@ -117,7 +117,9 @@ class SqsAdmin:
             return attributes, self._ask("list_queue_tags", name).get("Tags", {}) if tagged else {}
         except PublishError as error:
             if error.blame is Blame.MESSAGE:
-                raise ConfigError(f"{name!r} is no name of a queue; write queue:NAME, not its URL or ARN: {error}") from error
+                raise ConfigError(
+                    f"{name!r} is not a valid queue name; write queue:NAME, not its URL or ARN: {error}"
+                ) from error
             if error.reason != "unknown_topic":
                 raise
             return None
@@ -146,7 +148,10 @@ class SqsAdmin:
         redrive = json.loads(attributes.get("RedrivePolicy") or "{}")
         limit = redrive.get("maxReceiveCount", _RECEIVES_DEFAULT) if redrive else None
         if limit is not None:
-            what = f"SQS moves a message out of {name!r} after {limit} deliveries, and later ones of its key overtake it"
+            what = (
+                f"SQS moves a message out of {name!r} after {limit} deliveries, and later messages with the same key overtake "
+                "it"
+            )
             fix = "remove the queue's redrive policy"
             risks.append(ConfigurationRisk("warning", "sqs-redrive-policy", what, fix))
         broken = self._broken(place, attributes, risks) if is_own_queue else ""
@@ -187,7 +192,7 @@ class SqsAdmin:
         except PublishError as error:
             if error.blame is Blame.BROKER:
                 raise
-            what = f"whether {name!r} is subscribed is not known: {error}"
+            what = f"cannot check whether {name!r} is subscribed: {error}"
             fix = "allow sns:ListSubscriptionsByTopic and sns:GetSubscriptionAttributes"
             risks.append(ConfigurationRisk("unknown", "sqs-subscription", what, fix))
             return ""
@@ -211,7 +216,7 @@ class SqsAdmin:
                 Statistics=["Maximum"],
             ).get("Datapoints")
         except PublishError as error:
-            what = f"health cannot warn before messages of {name!r} expire: {error}"
+            what = f"the health check cannot warn before messages of {name!r} expire: {error}"
             fix = "allow cloudwatch:GetMetricStatistics, or set an alarm on ApproximateAgeOfOldestMessage"
             risks.append(ConfigurationRisk("unknown", "sqs-oldest-age", what, fix))
             return None
@@ -322,11 +327,11 @@ def _why_topic_cannot_send(
         return "SNS cannot deliver to a queue with the key alias/aws/sqs; use SSE-SQS, or a key that SNS may use"
     if None in verdict:
         what = f"only AWS can tell whether the policy of {name!r} lets {topic_arn} send, and events are lost if it does not"
-        fix = "see that an event arrives; `bothends topics resources` shows a statement that is enough"
+        fix = "check that an event arrives; `bothends topics resources` shows a sufficient policy statement"
         risks.append(ConfigurationRisk("warning", "sqs-queue-policy", what, fix))
     if key:
         what = f"{name!r} is encrypted with {key}, and events are lost unless SNS may use that key"
-        fix = "see that the key's policy allows sns.amazonaws.com kms:GenerateDataKey and kms:Decrypt"
+        fix = "make sure that the key's policy allows sns.amazonaws.com kms:GenerateDataKey and kms:Decrypt"
         risks.append(ConfigurationRisk("warning", "sqs-kms-key", what, fix))
     return ""
 

@@ -23,7 +23,7 @@ def _unconfirmed(answer: Mapping[str, Any], count: int) -> dict[int, tuple[str, 
     confirmed = {entry["Id"] for entry in answer.get("Successful", ())}
     failed = {entry["Id"]: (entry.get("Code", ""), entry.get("Message", "")) for entry in answer.get("Failed", ())}
     return {
-        index: failed.get(str(index), ("NoAnswer", "the answer does not name this entry"))
+        index: failed.get(str(index), ("NoAnswer", "the response does not include this entry"))
         for index in range(count)
         if str(index) not in confirmed
     }
@@ -109,7 +109,7 @@ class SqsQueue:
 
     def release(self, tickets: Sequence[Ticket]) -> None:
         if failed := self._batch("sqs.change_message_visibility_batch", tickets, VisibilityTimeout=0)[1]:
-            raise unavailable(f"{self._about}: {len(failed)} messages were not given back")
+            raise unavailable(f"{self._about}: {len(failed)} messages were not returned to the queue")
 
     def _batch(self, action: str, tickets: Sequence[Ticket], **more: int) -> tuple[list[Ticket], list[Ticket]]:
         """Runs an SQS batch action on these receipt handles. Returns those that have expired, and those that have failed

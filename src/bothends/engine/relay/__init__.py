@@ -104,7 +104,7 @@ class Relay:
                 _log.warning(
                     "relay_fenced",
                     relay=self._previous_id,
-                    effect="its lease ran out, so other relays took over its lanes; it registers again",
+                    effect="the relay's lease expired, so other relays took over its lanes; it registers again",
                 )
                 self._observe(RelayLeaseLostNotice(self._previous_id or 0))
             except Exception as error:
@@ -199,7 +199,9 @@ class Relay:
         connection.begin()
         try:
             if run(steps.leases.rewind_all(IDENTITY, identity), connection):
-                _log.warning("database_restored", effect="the relay goes on with what this database has not published")
+                _log.warning(
+                    "database_restored", effect="the relay continues with the events that are unpublished in this database"
+                )
             connection.commit()
         finally:
             connection.rollback()
@@ -221,13 +223,14 @@ class Relay:
         if mark and second is None and not self._settings.adopt:
             raise ConfigError(
                 f"the outbox in this database has calls for {mark[:-1]}, which this relay cannot publish: start it with an "
-                f"application that has the {mark[:-1]} set-up, or with --adopt if that was removed and no calls wait"
+                f"application that has the {mark[:-1]} setup, or with --adopt if that setup was removed and no calls are "
+                "waiting"
             )
         if not own_broker or (current and not self._is_same_broker(own_broker, current)):
             if own_broker and not self._settings.adopt:
                 raise ConfigError(
-                    f"the outbox in this database belongs to broker {own_broker}, this relay publishes to {current}: give the "
-                    "right broker URL, or --adopt to move the outbox to this broker"
+                    f"the outbox in this database belongs to broker {own_broker}, but this relay publishes to {current}: give "
+                    "the right broker URL, or --adopt to move the outbox to this broker"
                 )
             own_broker = current
         if second is not None and recorded != f"{second.name}+{own_broker}":

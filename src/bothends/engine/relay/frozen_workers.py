@@ -17,7 +17,7 @@ _PAUSE_AFTER_REFUSAL_S = 300.0
 """Seconds until the next try after the database has refused."""
 _WARNING = HealthProblem(
     "workers_not_watched",
-    "a relay publishes, but the database does not let it end frozen workers",
+    "a relay publishes, but the database does not let it terminate the sessions of frozen workers",
     "run `bothends doctor` with the relay's database URL",
 )
 
@@ -44,7 +44,10 @@ class FrozenSessionKiller:
                 raise
             self._next_try_at = now + _PAUSE_AFTER_REFUSAL_S
             _log.warning(
-                "workers_not_watched", error=error, effect="this relay publishes, but ends no frozen worker", do=_WARNING.fix
+                "workers_not_watched",
+                error=error,
+                effect="this relay publishes, but cannot terminate the sessions of frozen workers",
+                do=_WARNING.fix,
             )
             self._store_warning()
             return

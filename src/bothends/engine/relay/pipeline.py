@@ -229,7 +229,7 @@ class PublishPipeline:
                 batch.known_seqs.append(row[SEQ])
                 batch.known_confirmed_count += self._known_outcomes[row[SEQ]]
             elif row[FLAG] == UNREADABLE:
-                error = "a message in the log with the prefix of bothends, but not an event"
+                error = "a message in the write-ahead log has the bothends prefix, but is not an event"
                 batch.hold(row, "passed", reason="unreadable", error=error)
             elif row[FLAG] == TOO_LARGE:
                 batch.hold_as_dead(row, self.policies.for_row(row), "too_large", str(too_large_error()))

@@ -210,8 +210,8 @@ class OutboxRowBatch:
             reason = "invalid"
             error = (
                 f"the event cannot be held: its key has {len(row[KEY] or b''):,} bytes and its topic {len(row[TOPIC]):,} "
-                "characters. It was not written by add, which refuses such keys: write it again with a shorter key, and "
-                "discard this one"
+                "characters. It was not written by outbox.add, which rejects such keys: write it again with a shorter key, "
+                "and discard this one"
             )
         if row[KEY] is not None and state != "passed":
             self.blocked_keys.add((row[TOPIC], row[KEY]))
@@ -225,8 +225,8 @@ class OutboxRowBatch:
 
 def too_large_error() -> PublishError:
     return PublishError(
-        f"the event's body has more than {BODY_MAX // 2**20} MB. It was not written by add, which refuses such bodies: write "
-        f"it again with a smaller body, and discard this one",
+        f"the event's body has more than {BODY_MAX // 2**20} MB. It was not written by outbox.add, which rejects such bodies: "
+        "write it again with a smaller body, and discard this one",
         blame=Blame.MESSAGE,
         reason="too_large",
     )

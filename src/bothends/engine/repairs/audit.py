@@ -33,7 +33,7 @@ class AuditActor:
 
     def __post_init__(self) -> None:
         if not self.by or len(self.by) > TEXT_MAX or len(self.reason) > TEXT_MAX:
-            raise ConfigError("--by needs a name, and --by and --reason at most 1,000 characters")
+            raise ConfigError("--by needs a name, and --by and --reason can have at most 1,000 characters")
 
 
 def audit(admin: AdminSteps, actor: AuditActor, verb: str, target: str, detail: Mapping[str, Any]) -> Steps[None]:
@@ -51,5 +51,5 @@ def consumer_row(admin: AdminSteps, name: str) -> Steps[StoredConsumer]:
         return record
     names = ", ".join(sorted(known.name for known in records)[:50]) or "none"
     raise OperatorTargetNotFound(
-        f"no consumer {name!r} has run on this database (there is {names}); start it with `bothends work`"
+        f"no consumer {name!r} has run on this database (known consumers: {names}); start it with `bothends work`"
     )

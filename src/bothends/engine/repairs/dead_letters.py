@@ -95,7 +95,7 @@ def edit(admin: AdminSteps, letter_id: int, body: bytes | None, actor: AuditActo
     """
     letter = yield from locked(admin, letter_id)
     if letter.state != "open":
-        raise OperatorCommandRefused(f"dead letter {letter_id} is {letter.state}: only an open one is edited")
+        raise OperatorCommandRefused(f"dead letter {letter_id} is {letter.state}: only an open dead letter can be edited")
     old, old_hash = yield from dead_letter_rows.body_of(admin, letter_id)
     if (old is None) == (body is None) and (old is None or bytes(old) == body):
         return False

@@ -42,11 +42,16 @@ REFUSABLE = ("conflict", "outcome_unknown")
 """Reasons for which a redrive without decisions may be refused."""
 _UNKNOWN = ("unknown", "in_progress")
 _AGAINST = {
-    "copy": "dead letter {letter} is a copy of dead letter {other}, which was redriven already; discard this one",
-    "dead": "dead letter {letter}: {id} is dead letter {other} too, with other content; redrive or discard that one first",
-    "processed": "dead letter {letter} is a conflict: {id} was processed with other content. Discard it, or have its producer "
-    "send the second fact under an id of its own",
-    "waiting": "dead letter {letter}: {id} waits for its run already, with another body; redrive this one if that fails",
+    "copy": "dead letter {letter} is a duplicate of dead letter {other}, which was redriven already; discard this one",
+    "dead": "dead letter {letter}: {id} is also dead letter {other}, with different content; redrive or discard that one first",
+    "processed": (
+        "dead letter {letter} is a conflict: {id} was processed with different content. Discard it, or have its producer send "
+        "the second event with a new id"
+    ),
+    "waiting": (
+        "dead letter {letter}: {id} is already waiting to be handled, with a different body; redrive this dead letter if that "
+        "message fails"
+    ),
 }
 """The refusal for each kind of ``MessageWithSameId``."""
 
@@ -126,9 +131,9 @@ def refusal(
         undecided = sorted({name for name, state, _ in effects if state in _UNKNOWN} - set(decisions))
         if letter.reason == "outcome_unknown" and undecided:
             return (
-                f"dead letter {letter.id}: whether {undecided[0]!r} happened is unknown. Find out, then say so: "
+                f"dead letter {letter.id}: it is unknown whether the call {undecided[0]!r} took effect. Find out, then pass "
                 f"--effect {undecided[0]}=done:JSON with what it returned (null for nothing), {undecided[0]}=not-done, or "
-                f"{undecided[0]}=repeat where the other side honours the key"
+                f"{undecided[0]}=repeat if the other system honours the idempotency key"
             )
         for name, verdict in decisions.items():
             if not any(_accepts_decision(effect, verdict) for effect in effects if effect.name == name):

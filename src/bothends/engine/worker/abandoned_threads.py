@@ -34,7 +34,7 @@ frozen."""
 _ENDING_MAX = 32
 """A consumer also stops taking messages once its abandoned threads outnumber its slots by this many. Short timeouts add such
 threads quickly."""
-_REMEDY = "give the handlers' calls to other systems timeouts of their own"
+_REMEDY = "set timeouts on the handlers' external calls"
 _log = logs.get("worker")
 
 
@@ -138,11 +138,11 @@ class AbandonedThreadWatcher:
             late.stuck_error = HandlerStuck(f"{cause}; a retry could overlap it, so restart its process before a redrive", None)
 
     def _change_intake(self, abandoned: int, *, too_many: bool, retires: bool) -> None:
-        self.problem = f"too many handlers are stuck, so it takes no messages; {_REMEDY}" if too_many else None
+        self.problem = f"too many handlers are stuck, so the consumer accepts no more messages; {_REMEDY}" if too_many else None
         with self._shared.in_flight_lock as in_flight:
             in_flight.set_stuck(None if self.problem is None else WorkStall(time.monotonic(), self.problem))
         if too_many:
-            waits = "this consumer takes no messages until they end, or the process restarts"
+            waits = "this consumer accepts no messages until the stuck handlers end, or the process restarts"
             effect = "this process is replaced" if retires else waits
             # Log on another thread. A log handler may block, for example to send mail, and the clock thread must not.
             with self._host.lock:

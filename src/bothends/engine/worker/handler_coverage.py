@@ -137,7 +137,12 @@ class HandlerActivePeriodRecorder:
                 if new and (tail := _read_tail(broker, group, topic, new)) is not None:
                     self._tails[topic] = tail
         except (ConfigError, PositionLost, PublishError) as error:  # the worker reports it when it subscribes
-            _log.debug("position_not_read", consumer=group, error=error, effect="new handlers answer from a time instead")
+            _log.debug(
+                "position_not_read",
+                consumer=group,
+                error=error,
+                effect="the events that new handlers must have handled are determined by time instead of by position",
+            )
 
     def record_periods(self, number: int) -> Steps[None]:
         """Stores the coverage period of each handler in each topic. Runs in the caller's transaction, under the registration's

@@ -74,7 +74,9 @@ class SlowHandlerRecorder:
             _log.debug("long_run_not_noted", error=error)
         else:
             self._has_warned = True
-            _log.warning("long_run_not_noted", error=error, effect="`bothends running` names only its batch")
+            _log.warning(
+                "long_run_not_noted", error=error, effect="`bothends running` shows only the batch, not the running message"
+            )
 
 
 def _build_note(key: _NoteKey, call: RunningHandlerCall | None) -> CurrentCallInBatch:

@@ -154,7 +154,9 @@ class BackgroundConnectionPool:
             self._wake_first_waiters()
         if refusal is not None:
             _log.warning(
-                "fewer_connections", error=refusal, effect="heartbeats and maintenance take turns on those that are open"
+                "fewer_connections",
+                error=refusal,
+                effect="heartbeats and maintenance share the connections that are already open",
             )
 
     def leave(self, borrower: _AutoBorrowingConnection) -> None:
@@ -186,7 +188,7 @@ class BackgroundConnectionPool:
                         self._lend_connection(shared, borrower, now_s)
                         return shared
                 if not borrower.may_wait(waited_s):
-                    raise StoreUnavailable("the database keeps all connections of this process's maintenance waiting")
+                    raise StoreUnavailable("all maintenance connections of this process are waiting for the database")
                 pause_s = (self._slow_threshold_s() if self._waiting[borrower.rank][0] is borrower else _SLOW_S) / 4
                 borrower.woken.wait(pause_s)
 

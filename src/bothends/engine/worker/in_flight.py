@@ -176,7 +176,7 @@ class InFlightTracker:
         longer commit, because no worker will read their messages again to keep the order."""
         for work in self.unsettled_work():
             if not self._owns_partitions(work) and any(partition.topic in topics for partition, _ in work.assignments):
-                work.void = "its topic was deleted and made anew"
+                work.void = "its topic was deleted and created again"
 
     def needs_partitions(self) -> bool:
         """Returns whether a running work item would be unable to commit if this worker left its group now."""
@@ -514,14 +514,14 @@ class InFlightTracker:
         if work.taken:
             return "a handler has run longer than timeout_s"
         if self.phase is WorkerPhase.HALTED:
-            return "the process stops, and stop_timeout_s is over"
+            return "the process is stopping, and stop_timeout_s has elapsed"
         # A voided work item reports its reason. Any other may commit if it still has its partitions, or if it has begun and the
         # inbox knows all of its messages; ``void`` is None then.
         if work.void is not None or (work.begun and work.names) or self._owns_partitions(work):
             return work.void
         if work.begun:
-            return "its partition was taken away, and a message of its transaction has no inbox row"
-        return "its partition was taken away"
+            return "its partition was revoked, and a message of its transaction has no inbox row"
+        return "its partition was revoked"
 
     def must_cancel(self, work: HandlerWorkItem) -> bool:
         """Returns whether the work item's coroutine should be cancelled now, because it can no longer commit. Cancelling a

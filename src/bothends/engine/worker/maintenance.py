@@ -225,7 +225,7 @@ class ConsumerMaintenance:
                 "consumer_shared",
                 consumer=self.shared.group,
                 applications=applications,
-                effect="each event reaches only one of them",
+                effect="each event reaches only one of these applications",
                 do=SHARED_CONSUMER_REMEDY,
             )
         self.applications = applications
@@ -481,7 +481,9 @@ class ConsumerMaintenance:
                 in_flight.pause("full", full)
             fields: dict[str, Any] = {"consumer": self.shared.group, "parked": parked.messages, "parked_bytes": parked.bytes}
             if full:
-                _log.warning("too_much_parked", **fields, effect="its partitions are paused until there is room")
+                _log.warning(
+                    "too_much_parked", **fields, effect="the consumer's partitions are paused until fewer messages are parked"
+                )
             else:
                 _log.info("room_for_parked", **fields)
         ended = time.monotonic()

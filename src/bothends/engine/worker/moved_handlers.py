@@ -114,9 +114,10 @@ def _moved_handler_error(name: str, type_: str, other: str, topic: str, *, has_r
         else f"declare {name} with start=datetime(...)"
     )
     return ConfigError(
-        f"consumer {name} would handle every old {type_!r} again, since only the inbox of {other} knows them; leave the "
-        f"handler in {other}. To move it, let {other} finish its backlog, parked messages and dead letters, stop its workers, "
-        f"then {remedy} with the time of that stop. If old messages are meant to be handled again, give an earlier time"
+        f"consumer {name} would handle every old {type_!r} again, since only the inbox of {other} has a record of them; leave "
+        f"the handler in {other}. To move it, let {other} finish its backlog, parked messages and dead letters, stop its "
+        f"workers, then {remedy} with the time of that stop. If old messages are meant to be handled again, give an earlier "
+        "time"
     )
 
 

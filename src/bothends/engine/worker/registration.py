@@ -96,20 +96,20 @@ def _renamed_consumer_error(consumer: Consumer, name: str, known: str) -> Config
     return ConfigError(
         f"consumer {name} has never run on this database, but {known} has handled the same topics, and the code no longer "
         f"declares it. If {name} is its new name, declare consumer({consumer.short_name!r}, ..., aliases=[{known!r}]): then "
-        f"it goes on where {known} stopped. If it is another consumer, run `bothends consumers forget {known}` first; if "
-        f"{known} is still at work, name the module that declares it in include=. Otherwise events that were handled could be "
-        f"handled again"
+        f"it continues where {known} stopped. If it is another consumer, run `bothends consumers forget {known}` first; if "
+        f"{known} is still in use, name the module that declares it in include=. Otherwise events that were handled could be "
+        "handled again"
     )
 
 
 def _changed_prefix_error(consumer: Consumer, prefix: str, known: str) -> ConfigError:
     before = known.removesuffix(consumer.name)
     return ConfigError(
-        f"consumer {prefix}{consumer.name} has never run on this database, which knows it as {known}: group_prefix was changed "
-        f"from {before!r} to {prefix!r}, and with an empty inbox all that its topics hold would take effect again; set "
-        f"group_prefix (BOTHENDS_GROUP_PREFIX) back to {before!r}, or give consumer({consumer.short_name!r}, ...) "
-        f"aliases=[{known!r}]: then it takes over position and inbox. In a snapshot of another environment's server run "
-        f"`bothends consumers detach` instead"
+        f"consumer {prefix}{consumer.name} has never run on this database, where it is registered as {known}: group_prefix "
+        f"was changed from {before!r} to {prefix!r}, and with an empty inbox every event in its topics would take effect "
+        f"again; set group_prefix (BOTHENDS_GROUP_PREFIX) back to {before!r}, or give consumer({consumer.short_name!r}, ...) "
+        f"aliases=[{known!r}]: then it takes over the position and the inbox. In a snapshot of another environment's server "
+        "run `bothends consumers detach` instead"
     )
 
 
@@ -149,7 +149,7 @@ def check_configuration(
             "retry_mode_ignored",
             consumer=consumer.name,
             mode="block",
-            effect="a failed message holds only its own key, not its partition",
+            effect="a failed message blocks only its own key, not its partition",
             do="give messages that must stay in order the same key, and remove mode=",
         )
 

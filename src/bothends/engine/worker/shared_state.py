@@ -27,7 +27,7 @@ from bothends.telemetry import logs
 
 MANY = 10
 _WITHIN_S = 60.0
-_FIX = "let its handlers lock rows in one order, or give the consumer concurrency=1 in one process"
+_FIX = "make its handlers lock rows in a consistent order, or give the consumer concurrency=1 in one process"
 _log = logs.get("worker")
 
 
@@ -50,7 +50,8 @@ class DeadlockRateMonitor:
     def report(self, texts: SqlBuilder, consumer: str, subtype_fix: str) -> Steps[None]:
         [(subtype, _)] = Counter(subtype for _, subtype in self._recent_deadlocks.copy()).most_common(1)
         description = (
-            f"its runs have lost {MANY} or more deadlocks in a minute, each of which holds them up for deadlock_timeout"
+            f"its handlers were aborted by {MANY} or more deadlocks in a minute, and each deadlock delays them by "
+            "deadlock_timeout"
         )
         fix = _FIX
         if subtype is not None:

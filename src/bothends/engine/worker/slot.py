@@ -436,7 +436,9 @@ def _log_missed_on_dead(group: str, delivery: Delivery) -> None:
     report = None if delivery.on_dead is None else delivery.on_dead.report
     if report is None or report["state"] not in ("failed", "skipped"):
         return
-    fields = log_fields(group, [delivery], delivery.attempts) | {"effect": "the dead letter is stored without its work"}
+    fields = log_fields(group, [delivery], delivery.attempts) | {
+        "effect": "the dead letter is stored without the changes of the on_dead function"
+    }
     if report["state"] == "failed":
         _log.error("on_dead_failed", **fields, error=report["error"], do="correct the function, then redrive the dead letter")
     else:
@@ -460,6 +462,6 @@ def _warn_of_slow_sqlite_handler(shared: WorkerSharedState, seconds: float, deli
             **log_fields(shared.group, [delivery]),
             handler=name,
             seconds=round(seconds, 3),
-            effect="meanwhile nothing else can write to the file",
-            do="use effects=True and do what is slow before ctx.begin(), or use PostgreSQL",
+            effect="nothing else can write to the SQLite database while the handler runs",
+            do="use effects=True and do the slow work before ctx.begin(), or use PostgreSQL",
         )

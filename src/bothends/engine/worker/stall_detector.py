@@ -34,8 +34,8 @@ _GAP_S = 2.0
 """Seconds without a waiting handler that end a period of waiting."""
 _REPORT_EVERY_S = 60.0
 _FIX = (
-    "raise the setting `connections` as far as `bothends doctor` sees room, or give handlers that wait for other systems "
-    "effects=True, with which they hold no connection meanwhile"
+    "raise the setting `connections` if `bothends doctor` shows free connections, or set effects=True on handlers that wait "
+    "for other systems, so that they hold no connection while they wait"
 )
 _log = logs.get("worker")
 
@@ -54,8 +54,8 @@ def note_start(store: Store, consumer: int, name: str, database: DatabaseId, *, 
     if before.startswith(id_prefix) and before != id_prefix + database.name:
         warning = HealthProblem(
             "group_used_from_another_address",
-            f"its database was at {before.removeprefix(id_prefix)}, and is at {database.name}",
-            "if these are two servers, one a snapshot of the other, run `bothends consumers detach` on the copy",
+            f"its database was at {before.removeprefix(id_prefix)}, and is now at {database.name}",
+            "if one database server is a snapshot of the other, run `bothends consumers detach` on the copy",
         )
         yield from warnings.note(store.admin, name, warning, _MOVED_S)
     yield from store.inbox.saw(consumer, "address", [id_prefix + database.name])
@@ -176,15 +176,16 @@ class StallDetector:
             return HealthProblem(
                 "worker_cut_off",
                 f"a worker cannot use {mask(url)}: {troubles.safe_error_text(error)}",
-                "see `refused` or `outage_lasts` in its log, and check the URL, the rights and the network of that process",
+                "see `refused` or `outage_lasts` in its log, and check the URL, the permissions and the network of that "
+                "process",
             )
         still_s = time.monotonic() - self._progress_at
         if still_s <= STALLED_S + config.consumer.timeout_s:
             return self._old_backlog_trouble
         return HealthProblem(
             "stalled",
-            f"a worker is alive, but for {still_s:.0f} s it has neither finished a message nor found nothing to do",
-            "see in the database whether it waits for a lock, in its log whether it reaches the broker, and in "
+            f"a worker is alive, but for {still_s:.0f} s it has neither finished a message nor been idle",
+            "check in the database whether it is waiting for a lock, in its log whether it can reach the broker, and in "
             "`bothends status` whether a crash suspect runs exclusively",
         )
 

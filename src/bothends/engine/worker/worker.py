@@ -402,7 +402,7 @@ class Worker:
             must_rejoin = in_flight.take_rejoin_request()
             quiet_s = time.monotonic() - self._fetched_at if in_flight.has_full_partition() else math.inf
         if must_rejoin:
-            _log.info("database_restarted", consumer=self.group, effect="the worker goes on from the stored positions")
+            _log.info("database_restarted", consumer=self.group, effect="the worker continues from the stored positions")
             self._rejoin_group()
             return
         try:

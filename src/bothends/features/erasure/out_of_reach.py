@@ -48,7 +48,8 @@ def out_of_reach(search: ErasureKeySearch, *, has_erased: bool) -> list[Unerased
         ),
         UnerasedDataLocation("ids of messages, and names of ctx.once calls", "until they are purged"),
         UnerasedDataLocation(
-            "results of inbox.add, and those of earlier releases, whose event no row or record has", "until they are purged"
+            "results of inbox.add, and those of earlier releases, whose event is no longer in any table or topic",
+            "until they are purged",
         ),
         UnerasedDataLocation("backups, replicas' archives, logs and traces", "by their own retention"),
         UnerasedDataLocation(
@@ -67,8 +68,8 @@ def _of_topic(search: ErasureKeySearch, topic: ErasureTopicSearch, at_s: float) 
         )
     if topic.readers and not topic.is_log and topic.error is None:
         yield UnerasedDataLocation(
-            f"events in {name} that no table has any more, since a queue cannot be searched",
-            "those that wait are still handled; outbox_keep prevents that",
+            f"events in {name} that are no longer in any table, since a queue cannot be searched",
+            "waiting events are still handled; outbox_keep prevents that",
             name,
         )
     may_have_key = topic.has_key or topic.is_cut or not topic.is_log or name in search.topics_of_rows
@@ -84,12 +85,12 @@ def _retention(topic: ErasureTopicSearch) -> tuple[str, float | None]:
         broker = topic.console.answering_broker(topic.service)
         window = broker.window(topic.topic)
     except (ConfigError, PublishError):
-        return "unknown: the broker cannot be asked", None
+        return "unknown: the broker cannot be queried", None
     if isinstance(broker, KeepsUnreadRecords) and (least_s := broker.keeps_read_s()) is not None:
         return f"for {_days(least_s)}, and until every group has read them", None
     if window.keep_s is None:
         least = f"for at least {_days(window.segment_s)}, " if window.segment_s else ""
-        return f"{least}without a limit that the broker tells", None
+        return f"{least}with no limit reported by the broker", None
     keep_s = window.keep_s + window.segment_s + CHECK_S
     if not broker.features.positions:
         return f"until each consumer has acknowledged them, at most for {_days(keep_s)}", keep_s
@@ -106,7 +107,9 @@ def _places_in_database(database: AdminDatabase, *, has_erased: bool) -> Iterato
         yield UnerasedDataLocation(
             f"old row versions in the database of {name}", "until VACUUM has run and their space is used again"
         )
-        yield UnerasedDataLocation(f"the write-ahead log of {name}", "until it is recycled, which slots and archives put off")
+        yield UnerasedDataLocation(
+            f"the write-ahead log of {name}", "until it is recycled, which replication slots and archiving can delay"
+        )
         return
     yield UnerasedDataLocation(f"free space in the file of {name}, unless SQLite has secure_delete", "until you run VACUUM")
     if has_erased and not database.ask(database.store.erasure.empty_log()):

@@ -69,11 +69,11 @@ _STATES: dict[str, State] = {"unpublished": "unpublished", "scheduled": "schedul
 
 _RELAY = "a relay may be sending it; wait until it is published, or stop the relays"
 _SLOT = "a replication slot has it too; let a relay publish it"
-_DEBEZIUM = "Debezium has it; wait until that has confirmed it"
+_DEBEZIUM = "Debezium may be sending it; wait until Debezium has confirmed it"
 _RUNNING = "its handler may still store something; wait until it has ended"
-_NO_INBOX = "no inbox row can stop it; let the consumer read it"
+_NO_INBOX = "an inbox row cannot prevent it from being handled; let the consumer read it"
 _SAGA = "its saga may have to undo steps; let it close, or run `bothends sagas abort` first"
-_FOREIGN = "its consumer is of another application; name its topic with --topic"
+_FOREIGN = "its consumer belongs to another application; name its topic with --topic"
 
 T = TypeVar("T")
 _Belongs = Callable[[Record, str], bool]

@@ -238,7 +238,7 @@ class LegacyConsumerUpgrade:
                 unknown.append((copy, first))
             elif first.name in known and known[first.name].hash != first.hash:
                 fingerprint = fingerprint_of_reason("conflict", first.message.type)
-                error = "the inbox has this id with another content"
+                error = "the inbox has this id with different content"
                 letter = first.to_stored(reason="conflict", error=error, fingerprint=fingerprint)
                 yield from self._inbox.dead_letter(self._row.id, self._consumer.owner or "", [letter])
         return unknown

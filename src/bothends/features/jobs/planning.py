@@ -97,7 +97,7 @@ def plan(config: ConsumerRuntime, connection: Connection, now_s: int | None = No
             "job_runs_missed",
             consumer=config.consumer.name,
             since=schedule.local(first_s).isoformat(),
-            effect="they are skipped" if planned_s is None else "only the latest one runs",
+            effect="the missed runs are skipped" if planned_s is None else "only the latest missed run is executed",
         )
     return key == declared.key
 

@@ -29,7 +29,7 @@ class PeriodicJobStatusHooks(StatusHooks):
             return [ConsumerProblem(what, fix, "no_worker", consumer["worker_seen_age_s"], position="first")]
         if job["clock_back_s"] > LATE_S:
             what = f"the database's clock went back, so the job waits until {job['next']}"
-            fix = "correct the clock; if it is right now, wait, or give the job a new name"
+            fix = "correct the clock; if the clock is already correct, wait, or give the job a new name"
             return [ConsumerProblem(what, fix, "clock_back", None, position="first")]
         if job["late_s"] > LATE_S and not consumer["paused"]:
             why = f": the run of {job['open']} has not finished" if job["open"] else ""

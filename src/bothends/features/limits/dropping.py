@@ -27,10 +27,14 @@ from bothends.stores.steps import Steps
 
 LISTED_MAX = 100
 WHY_LEFT = {
-    "begun": "a run has begun, and its outcome may be unknown; let it end, or give it up with `bothends keys skip`",
-    "undo": "a saga needs this undo",
-    "busy": "a worker has its key right now; run this command again, if necessary after `bothends consumers pause`",
-    "unreadable": "this code cannot read its value or version; use the application of the newest workers",
+    "begun": (
+        "an attempt has started, and its outcome may be unknown; let it finish, or skip the message with `bothends keys skip`"
+    ),
+    "undo": "a saga needs this compensation",
+    "busy": "a worker is handling its key right now; run this command again, if necessary after `bothends consumers pause`",
+    "unreadable": (
+        "this application cannot read its value or version; run the command with the application that the newest workers use"
+    ),
     "version_gap": "an earlier version of its entity is not handled yet; run this command again afterwards",
 }
 _Page = dict[ParkedOrDeadMessage, Delivery]
@@ -54,7 +58,8 @@ class ParkedMessageDropper:
     def __init__(self, database: AdminDatabase, name: str, receiver: ConsumerReplyOutboxPair | None, value: str | None) -> None:
         if receiver is None:
             raise OperatorCommandRefused(
-                f"this application does not declare {name}; name its own with --app, or `bothends consumers forget`"
+                f"this application does not declare {name}; pass the application that does with --app, or run `bothends "
+                "consumers forget`"
             )
         if receiver.declared.is_bare:
             raise OperatorCommandRefused(

@@ -23,8 +23,10 @@ class LimitStatusHooks(StatusHooks):
         a consumer without a live worker, which has a finding of its own."""
         return [
             ConsumerProblem(
-                f"{amount(wait['keys'], 'key waits', 'keys wait')} for the limit {wait['limit']}, and a run is overdue",
-                "see that its workers are of a release that knows limits, and in `bothends running` whether they are all busy",
+                f"{amount(wait['keys'], 'key waits', 'keys wait')} for the limit {wait['limit']}, and a handler call is "
+                "overdue",
+                "make sure that its workers run a release that supports limits, and check in `bothends running` whether they "
+                "are all busy",
                 "limit_stuck",
                 wait["stuck_s"],
                 position="after_stall",

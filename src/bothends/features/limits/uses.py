@@ -54,7 +54,7 @@ def find_circuit_use(consumer: Consumer, delivery: Delivery) -> AppliedLimit | N
             "circuit_value_unreadable",
             consumer=consumer.name,
             error=describe_error(error.__cause__ or error, delivery.hide),
-            effect="the message shares the circuit of its handler",
+            effect="the message shares its handler's circuit breaker",
             do="correct the function in by=",
         )
         return None

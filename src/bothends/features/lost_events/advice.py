@@ -69,7 +69,7 @@ def advise(console: AdminSession, service: str | None, examined: Examined) -> li
             "outbox-keep",
             f"the broker may lose events that it has confirmed ({', '.join(rules)}), and no copy of them is kept",
             f"add outbox_keep=timedelta(days=7) to the Service {f'of {names}' if names else 'that publishes them'}, and run "
-            "`bothends topics create`: consumers then name each lost event, and you can send it again",
+            "`bothends topics create`: consumers then report each lost event, and you can send it again",
         )
     ]
 

@@ -196,7 +196,7 @@ class LostEventDetector:
                 topic=source.topic,
                 source=source.source,
                 count=count_of(left),
-                effect="the broker has confirmed them, and they have not arrived",
+                effect="the broker confirmed these events, but they have not arrived",
                 do="bothends missing list",
             )
         return 0 if final else count_of(left)

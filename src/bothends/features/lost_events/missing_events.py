@@ -82,7 +82,7 @@ def verification(
     verified = []
     for _, family in sorted(families.items()):
         verified.append((yield from _of_outbox(admin, number, group, family)))
-    no_manifests = "no manifests come, which takes a relay of bothends and outbox_keep="
+    no_manifests = "no manifests (lists of published events) arrive, which requires a bothends relay and outbox_keep="
     verified_topics = {comparison["topic"] for comparison in verified}
     others = [f"topic {topic}: {no_manifests}" for topic in topics if topic not in verified_topics]
     if verified and not others:
@@ -166,8 +166,8 @@ def unheard(admin: AdminSteps, consumer: ConsumerStatus, sent: Iterable[Manifest
     return [
         HealthProblem(
             "not_verified",
-            f"none of the manifests of {topic.source} for topic {topic.topic} has come",
-            "`bothends topics check` shows what is missing; workers need the right to read them",
+            f"none of the manifests of {topic.source} for topic {topic.topic} has arrived",
+            "`bothends topics check` shows what is missing; workers need permission to read the manifests",
         )
         for topic in lacking
     ]
@@ -188,25 +188,26 @@ def problems(status: ConsumerStatus) -> list[ConsumerProblem]:
             repair = f"{location}: `{row['repair']}`"
             if row["forgotten"] == row["missing"]:
                 repair = (
-                    f"{row['source']} was restored, and has forgotten their manifests. Try {location}: `{row['resend']}`; "
-                    f"when all else is repaired, `bothends missing dismiss {name}` gives them up"
+                    f"{row['source']} was restored from a backup, and no longer has their manifests. Try {location}: "
+                    f"`{row['resend']}`; when everything else is repaired, `bothends missing dismiss {name}` accepts their "
+                    "loss"
                 )
             counted = f"{amount(row['missing'], 'event')} {of} {'is' if row['missing'] == 1 else 'are'} {state}"
             what = f"{counted}, the first published at {row['missing_since']}{once}"
-            fix = f"{repair}; `bothends missing list --consumer {name}` names them"
+            fix = f"{repair}; `bothends missing list --consumer {name}` lists them"
             results.append(ConsumerProblem(what, fix, "events_missing", row["missing_age_s"], subject))
         if row["manifests_missing"]:
-            what = f"{amount(row['manifests_missing'], 'manifest')} {of} never came, so events may be lost"
+            what = f"{amount(row['manifests_missing'], 'manifest')} {of} never arrived, so events may be lost"
             fix = f"{location}: `{row['repair']}`"
             results.append(ConsumerProblem(what, fix, "manifests_missing", row["age_s"], subject))
         if row["ended"] or not status["worker_alive"]:
             continue
         otherwise = (
-            f"if the broker has lost events since, {location}: `{row['resend']}`; "
-            f"if no more manifests will come: `bothends missing dismiss {name}`"
+            f"if the broker has lost events since, {location}: `{row['resend']}`; if no more manifests will arrive: `bothends "
+            f"missing dismiss {name}`"
         )
         if row["silent_s"] > SILENT_S:
-            what = f"no manifest {of} has come for {row['silent_s'] / 60:.0f} min, so its events may be lost too"
+            what = f"no manifest {of} has arrived for {row['silent_s'] / 60:.0f} min, so its events may be lost too"
             fix = f"see `bothends health` {location}; {otherwise}"
             results.append(ConsumerProblem(what, fix, "not_verified", row["silent_s"], subject))
         elif row["checked_age_s"] > SILENT_S and min(status["start_ages_s"], default=SILENT_S) >= SILENT_S / 10:

@@ -53,8 +53,8 @@ class ResendDeliveryOptions:
         for name in self.to or ():
             if "." not in name.strip(".") or len(name) > 200 or not name.isprintable() or set(name) & set(" ,"):
                 raise ConfigError(
-                    f"{name[:200]!r} is no consumer's full name; write one as `bothends status` shows it, "
-                    "such as inventory.stock"
+                    f"{name[:200]!r} is not a full consumer name; write the name as `bothends status` shows it, such as "
+                    "inventory.stock"
                 )
 
 
@@ -130,7 +130,7 @@ def _add_copies(store: Store, name: str, me: int | None, rows: Sequence[OutboxRo
     elif (yield from store.relay.leases.renew(me, lease_s=LEASE_S, state="ok", detail="")):
         yield from kept_events.put_first(store.admin, rows)
     else:
-        raise OperatorCommandRefused("the command stood still for too long, and a relay has begun; run it again")
+        raise OperatorCommandRefused("the command stalled for too long, and a relay has started; run the command again")
 
 
 def _split_into_chunks(rows: Iterable[OutboxRow], most: int) -> Iterator[list[OutboxRow]]:

@@ -56,11 +56,11 @@ def find(
         if not (matching := [pair for pair in selections if pair[1].plan.counts() or any(pair[1].manifests.values())]):
             oldest = min((selection.oldest for _, selection in selections if selection.oldest is not None), default=None)
             if oldest is None:
-                why = "none is kept: outbox_keep= holds for events that are published after it was set"
+                why = "no events are kept: outbox_keep= applies only to events that are published after it was set"
             else:
                 why = (
-                    f"the oldest was published at {rfc3339(oldest)}: check the topic, times, keys and ids. "
-                    "A restored database has forgotten what it published after its backup"
+                    f"the oldest was published at {rfc3339(oldest)}: check the topic, times, keys and ids. A restored "
+                    "database no longer has the events that it published after its backup"
                 )
             raise OperatorTargetNotFound(f"no kept event matches; {why}")
     except BaseException:
@@ -84,7 +84,7 @@ def _parse_criteria(console: AdminSession, request: OperatorResendInput) -> Iter
         raise ConfigError(f"more than {_NAMED_MAX} keys and ids; choose by topic and time instead")
     for id in request.ids:
         if id.encode(errors="replace").decode() != id:
-            raise ConfigError(f"the id {id[:100]!a} is no UTF-8; copy it from `bothends missing list`")
+            raise ConfigError(f"the id {id[:100]!a} is not valid UTF-8; copy it from `bothends missing list`")
     places = list(dict.fromkeys((console.database(service), service.source) for service in services))
     places = [
         (database, source) for database, source in places if source in database.ask(kept_events.keeps(database.store.admin))
@@ -126,7 +126,8 @@ def _parse_time(text: str | None, now_s: float) -> float | None:
         at = None
     if at is None or at.tzinfo is None:
         raise ConfigError(
-            f"{text[:100]!r} is no time; write one with its zone, as 2026-03-01T12:00:00Z, or a duration such as 2h"
+            f"{text[:100]!r} is not a valid time; write a time with its zone, such as 2026-03-01T12:00:00Z, or a duration "
+            "such as 2h"
         )
     return at.timestamp()
 
@@ -136,7 +137,7 @@ def _parse_manifest_numbers(text: str | None) -> list[tuple[int, int]]:
         return [] if text is None else ranges_of(text)
     except ValueError:
         raise ConfigError(
-            f"{str(text)[:100]!r} names no manifests; write their numbers as `bothends health` does: 5-7,9"
+            f"{str(text)[:100]!r} is not a valid list of manifests; write their numbers as `bothends health` does: 5-7,9"
         ) from None
 
 
@@ -161,13 +162,13 @@ def report(console: AdminSession, selections: Sequence[SelectedResendEvents], op
         if selection.oldest is not None and selection.criteria.since is not None and selection.criteria.since < selection.oldest
     ]
     notes += [
-        f"{selection.criteria.source} has at times kept no events, so those from before count as late"
+        f"{selection.criteria.source} did not keep events for a while, so events from before that gap count as late"
         for selection in selections
         if selection.oldest is not None and max(selection.oldest, selection.criteria.since or 0.0) < selection.whole_since
     ]
     names = {name for consumer in console.app.declared() for name in (consumer.name, *console.names(consumer))}
     notes += [
-        f"{console.app.name} does not declare {name}: if that is misspelt, every consumer drops the copies"
+        f"{console.app.name} does not declare {name}: if that is misspelt, every consumer drops the resent events"
         for name in options.to or ()
         if name not in names
     ]
@@ -175,8 +176,13 @@ def report(console: AdminSession, selections: Sequence[SelectedResendEvents], op
         addressed = options.to is None or not {consumer.name, *console.names(consumer)}.isdisjoint(options.to)
         reads = any(entry["topic"] in consumer.topics for entry in topics)
         if addressed and reads and not consumer.built_in and (why := cannot_verify(consumer)):
-            notes.append(f"{console.app.full_name(consumer)} makes a dead letter of each copy that it cannot recognise: {why}")
-    notes.append("other programs, inbox.add and workers of older releases see ordinary copies, whichever consumer they are for")
+            notes.append(
+                f"{console.app.full_name(consumer)} turns each resent event that it cannot recognise into a dead letter: {why}"
+            )
+    notes.append(
+        "other programs, inbox.add and workers of older releases see the resent events as ordinary duplicates, whichever "
+        "consumer they are for"
+    )
     not_kept = [item for item in selections[0].not_kept if all(item in other.not_kept for other in selections)]
     return {
         "events": sum(int(str(entry["events"])) for entry in topics),

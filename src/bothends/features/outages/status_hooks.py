@@ -11,10 +11,10 @@ def describe_outage(outage: OutageStatus) -> str:
     for_values = f" (for {', '.join(map(repr, outage['values']))})" if outage["values"] else ""
     began = f"{outage['name']}{for_values} has waited {outage['age_s']:,.0f} s for {outage['system']!r}"
     if outage["state"] == "resuming":
-        return f"{began}, which answers again; more and more of its messages run"
+        return f"{began}, which is responding again; the waiting messages are released gradually"
     if outage["next_try_s"] == 0:
-        return f"{began}, which is unavailable; a try is running, or waits for a worker"
-    return f"{began}, which is unavailable; the next try is in {outage['next_try_s']:,.0f} s"
+        return f"{began}, which is unavailable; a probe is running, or is waiting for a worker"
+    return f"{began}, which is unavailable; the next probe is in {outage['next_try_s']:,.0f} s"
 
 
 class OutageStatusHooks(StatusHooks):
@@ -25,8 +25,8 @@ class OutageStatusHooks(StatusHooks):
         problems = []
         for outage in consumer["outages"] if consumer["parked"] or consumer["waiting"] else ():
             if outage["state"] != "retrying" or outage["age_s"] >= BLIP_S:
-                fix = f"see whether that system is up; `bothends keys list --consumer {name}` shows what waits"
-                fix += f". `bothends consumers resume {name}` tries at once" if outage["state"] == "probing" else ""
+                fix = f"check whether that system is up; `bothends keys list --consumer {name}` shows what is waiting"
+                fix += f". `bothends consumers resume {name}` retries immediately" if outage["state"] == "probing" else ""
                 problems.append(ConsumerProblem(describe_outage(outage), fix, "system_unavailable", outage["age_s"]))
         return problems
 

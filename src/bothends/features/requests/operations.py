@@ -70,7 +70,7 @@ def _unanswered(admin: AdminSteps, source: str) -> Steps[list[HealthFinding]]:
         HealthFinding(
             f"command {type}",
             f"{amount(at_least(count, stopped), 'request')} of {source} got no reply in the last hour",
-            "see that its receiver has a handler, a worker and a relay; `bothends requests list` shows the latest",
+            "make sure that its receiver has a handler, a worker and a relay; `bothends requests list` shows the latest",
         )
         for type, count in counts.items()
     ]

@@ -23,8 +23,9 @@ class EmittedEventsNotStored(Exception):
 
 
 class SagaEnd(Generic[S]):
-    """One way in which the instance ``key`` can end, after all late answers and undos. ``status`` is ``finished`` or
-    ``aborted``, and ``state`` is what its last handler has left. Its lists are in no particular order."""
+    """One way in which the instance ``key`` can end, after all late answers and compensations. ``status`` is
+    ``finished`` or ``aborted``, and ``state`` is what its last handler has left. The lists that its methods return are in no
+    particular order."""
 
     key: str
     status: str
@@ -40,14 +41,17 @@ class SagaEnd(Generic[S]):
         self._emitted_before = emitted_before
 
     def done(self, command: type[M]) -> list[M]:
-        """Returns the steps of the class ``command`` that were carried out and not undone. Raises ConfigError if it is no
-        step."""
+        """Returns the steps of the class ``command`` that were carried out and not undone. Raises ConfigError if
+        ``command`` is not a step of the saga."""
         if describe(command).type not in self._saga.steps:
-            raise ConfigError(f"{command.__qualname__} is no step, so none is ever done; for an undo, use end.undos(...)")
+            raise ConfigError(
+                f"{command.__qualname__} is not a step of this saga, so it is never done; for a compensation, use "
+                "end.undos(...)"
+            )
         return _select(command, (step.command for step in self._node.instance.steps if step.status == "done"))
 
     def undos(self, command: type[M]) -> list[M]:
-        """Returns the undos of the class ``command`` that were carried out."""
+        """Returns the compensations of the class ``command`` that were carried out."""
         self.has_shown_undos = True
         return _select(command, (step.undo for step in self._node.instance.steps if step.undo and step.status == "undone"))
 

@@ -44,7 +44,7 @@ class SagaInstanceAdmin:
         self._admin = self._database.store.admin
         self._receiver = receiver_of(console, self.name)
         if self._receiver is not None and self._receiver.declared.saga is None:
-            raise ConfigError(f"{self.name} is no saga; `bothends sagas list` shows the instances of all")
+            raise ConfigError(f"{self.name} is not a saga; `bothends sagas list` shows the instances of all sagas")
         row = console.recorded(service, self.name)
         self._number = 0 if row is None else row.id
 
@@ -114,7 +114,7 @@ class SagaInstanceAdmin:
             return instance.status
         if instance.stage == "finished":
             raise OperatorCommandRefused(
-                f"{key!r} has finished, and has told others so; take it back by your application's own means"
+                f"{key!r} has already finished, and may have notified other services; reverse it in your application instead"
             )
         yield from audit(self._admin, actor, "sagas abort", f"instance {row.id} of {self.name}", {"was": instance.phase})
         if instance.stage == "unstarted":
@@ -123,7 +123,7 @@ class SagaInstanceAdmin:
         status = yield from self._apply(row, AbortRequested(actor.reason))
         if row.record.instance.stage != "aborted":
             raise OperatorCommandRefused(
-                f"the saga's handler of AbortRequested does not abort {key!r} now; nothing of it was changed"
+                f"the saga's AbortRequested handler does not abort {key!r} now; the instance was not changed"
             )
         return status
 
@@ -131,11 +131,13 @@ class SagaInstanceAdmin:
         row = yield from self._find(key, lock=True)
         steps = {_name_awaited(step): step for step in row.record.instance.steps if step.is_unsettled}
         if name not in steps:
-            raise OperatorTargetNotFound(f"{key!r} waits for no answer to {name!r}; it waits for: {', '.join(steps) or 'none'}")
+            raise OperatorTargetNotFound(
+                f"{key!r} is not waiting for an answer to {name!r}; it waits for: {', '.join(steps) or 'none'}"
+            )
         is_of_undo = steps[name].status == "undoing"
         if is_of_undo and not is_done:
             raise OperatorCommandRefused(
-                "an undo cannot be left out; redrive its dead letter, or do it by hand and give --done"
+                "a compensation cannot be skipped; redrive its dead letter, or do it by hand and give --done"
             )
         detail = {"step": name, "done": is_done}
         yield from audit(self._admin, actor, "sagas resolve", f"instance {row.id} of {self.name}", detail)

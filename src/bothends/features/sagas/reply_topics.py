@@ -25,5 +25,5 @@ def check_reply_topic(admin: AdminSteps, consumer: Consumer, own: StoredConsumer
         return
     raise ConfigError(
         f"saga {consumer.name} has {why}, whose answers nobody would read; declare it with replies={dropped[0]!r}. To change "
-        f"that, wait until `bothends sagas list` shows none, and stop its workers for {WORKER_GONE_S:.0f} seconds"
+        f"the reply topic, wait until `bothends sagas list` shows none, and stop its workers for {WORKER_GONE_S:.0f} seconds"
     )

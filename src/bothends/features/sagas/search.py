@@ -89,12 +89,12 @@ def search_from_samples(saga: SagaDefinition, states_max: int = STATES_MAX) -> S
         try:
             search = _SagaStateExplorer(saga, saga.key_of(event), outcome, states_max)
         except Permanent as error:
-            outcome.flaws["key"] = SagaFlaw("raises", "an event names no instance", root, error)
+            outcome.flaws["key"] = SagaFlaw("raises", "an event does not identify a saga instance", root, error)
             break
         search.try_move(root, SagaTransitionTrigger(f"{type(event).__qualname__} starts it", SagaEventSignal(event), number))
         search.run()
     if not (outcome.flaws or outcome.gaps or "finished" in outcome.endings):
-        outcome.flaws["finish"] = SagaFlaw("never_ends", "no order lets it finish: each one aborts", root)
+        outcome.flaws["finish"] = SagaFlaw("never_ends", "no order of messages lets it finish: every order aborts", root)
     return outcome
 
 
@@ -105,7 +105,7 @@ def search_from_row(saga: SagaDefinition, row: SagaRow, states_max: int = STATES
     timeline = row.record.timeline
     outcome = SagaCheckResult()
     if len(timeline) >= TIMELINE_MAX:
-        outcome.gaps.add("its timeline is cut, so its past is not known")
+        outcome.gaps.add("its timeline is truncated, so its history is unknown")
         return outcome
     received = Counter(entry.what for entry in timeline if entry.what not in instance.awaited)
     samples = set()
@@ -145,8 +145,8 @@ class _SagaStateExplorer:
             if outcome.states > self._states_max or visit.depth > _DEPTH_MAX:
                 outcome.is_complete = False
                 outcome.gaps.add(
-                    f"it has more than {self._states_max:,} states, or {_DEPTH_MAX} messages in a row; bound its repeats, "
-                    f"or give fewer and smaller samples"
+                    f"it has more than {self._states_max:,} states, or {_DEPTH_MAX} messages in a row; limit its loops, or "
+                    "give fewer and smaller samples"
                 )
                 break
             try:
@@ -187,14 +187,14 @@ class _SagaStateExplorer:
         if again != change:
             self._report("impure", f"two runs differ when {move.text}", following)
         elif change.lost:
-            text = f"{change.lost[0]} is no field of the state, and is not stored; declare it with a type"
+            text = f"{change.lost[0]} is not a field of the state, and is not stored; declare it with a type"
             self._report("impure", text, following)
         elif change.handled and (why := _explain_double_undo(reached)) is not None:
             self._report("undo", why, following)
         elif (missed := self._find_missed_event(following)) is not None:
-            self._report("never_ends", f"it expects {missed}, which has come before", following)
+            self._report("never_ends", f"it expects {missed}, which has already arrived", following)
         elif change.instance.stage == "running" and any(earlier.view == following.view for earlier in visit.path()):
-            self._report("never_ends", f"it can repeat {change.instance.phase} for ever", following)
+            self._report("never_ends", f"it can repeat {change.instance.phase} forever", following)
         else:
             self.add(following)
 
@@ -214,7 +214,7 @@ class _SagaStateExplorer:
             return "it has not ended, and waits for nothing"
         if self._moves.missing or self._list_coming(node).intersection(instance.awaited):
             return None
-        return f"it expects {instance.phase}, which has come before, or cannot come now"
+        return f"it expects {instance.phase}, which has already arrived, or cannot arrive now"
 
     def _list_coming(self, node: SagaSearchNode) -> set[str]:
         signals = (move.signal for move in self._moves.events(node))
@@ -234,7 +234,9 @@ class _SagaStateExplorer:
                     if not was_expected and what not in self._list_coming(visit.node):
                         if earlier.node.instance.state == earlier.before.node.instance.state:
                             return what
-                        self._outcome.notes.add(f"it can expect {what} after the last one has come; is that intended?")
+                        self._outcome.notes.add(
+                            f"it can expect {what} after the last such event has arrived; is that intended?"
+                        )
                     break
         return None
 
@@ -248,7 +250,7 @@ class _SagaStateExplorer:
             try:
                 result = invariant(end)
             except EmittedEventsNotStored:
-                self._outcome.notes.add(f"{name_of(invariant)} was not judged where it reads events of the past")
+                self._outcome.notes.add(f"{name_of(invariant)} was not checked where it reads previously emitted events")
             except Exception as error:
                 self._report("invariant", text, visit, error)
             else:
@@ -301,9 +303,9 @@ def _explain_double_undo(node: SagaSearchNode) -> str | None:
         if step.undo is None or not step.is_given_up:
             continue
         if step.undo in node.emitted or any(step.undo == other.command for other in steps):
-            return f"{step.undo.type} is sent by a handler, and again as the undo of {step.command.type}"
+            return f"{step.undo.type} is sent by a handler, and again as the compensation of {step.command.type}"
         for other in steps:
             if other is not step and other.undo == step.undo:
                 names = " and ".join(sorted({step.command.type, other.command.type}))
-                return f"two steps of {names} can be carried out that have the same {step.undo.type} as their undo"
+                return f"two steps of {names} can be carried out that have the same {step.undo.type} as their compensation"
     return None

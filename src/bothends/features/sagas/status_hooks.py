@@ -11,13 +11,28 @@ from bothends.stores.sagas import operations
 from bothends.telemetry.metrics import Series
 
 _TROUBLES = {
-    "undo_failed": ("an undo has failed", "redrive the receiver's dead letter, or discard it, undo by hand and resolve"),
+    "undo_failed": (
+        "a compensation has failed",
+        "redrive the receiver's dead letter, or discard it, compensate by hand and resolve the step",
+    ),
     "outcome_unknown": ("a step's outcome is unknown", "decide on the receiver's dead letter, and redrive it"),
-    "step_failed": ("a failed command may have had a part of its effect", "redrive it, or find out and resolve the step"),
-    "unanswered": ("a command has had no answer for an hour", "see that its receiver runs; resolve it if the answer is lost"),
-    "overdue": ("a deadline is overdue", "see that the saga has a worker and a relay, and no lag, parked or dead message"),
-    "idle": ("the handler has left nothing to wait for", "correct the handler, and abort them"),
-    "unstarted": ("events have waited an hour for the start", "redrive a start that is dead, and abort the others"),
+    "step_failed": (
+        "a failed command may have partly taken effect",
+        "redrive it, or find out what happened and resolve the step",
+    ),
+    "unanswered": (
+        "a command has had no answer for an hour",
+        "make sure that its receiver is running; resolve the step if the answer is lost",
+    ),
+    "overdue": (
+        "a deadline is overdue",
+        "make sure that the saga has a worker and a relay, and no lag, parked or dead message",
+    ),
+    "idle": ("the handler has left nothing to wait for", "correct the handler, and abort the instances"),
+    "unstarted": (
+        "events have waited an hour for the starting event",
+        "redrive the starting event if it is a dead letter, and abort the other instances",
+    ),
 }
 
 
@@ -38,10 +53,10 @@ class SagaStatusHooks(StatusHooks):
     def problems(self, consumer: ConsumerStatus) -> list[ConsumerProblem]:
         if "saga" not in consumer:
             return []
-        listing = f"`bothends sagas list {argument(consumer['consumer'])} --stuck` names them"
+        listing = f"`bothends sagas list {argument(consumer['consumer'])} --stuck` lists them"
         problems = []
         for trouble, count in consumer["saga"]["stuck"].items():
-            what, fix = _TROUBLES.get(trouble, (trouble, "look with the newest release"))
+            what, fix = _TROUBLES.get(trouble, (trouble, "run this command with the newest release"))
             kind = "saga_overdue" if trouble == "overdue" else "saga_stuck"
             problems.append(ConsumerProblem(f"in {amount(count, 'instance')} {what}", f"{listing}; {fix}", kind, None, trouble))
         return problems

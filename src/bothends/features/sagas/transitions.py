@@ -71,8 +71,8 @@ class SagaTransitionGenerator:
         saga = self._saga
         if type(event) not in [event_type.cls for event_type in saga.events]:
             raise ConfigError(
-                f"saga {saga.name} handles no event {type(event).__qualname__}, of which it has a sample; add a handler, or if "
-                f"it is an answer, give it to saga.sample_answers(...)"
+                f"saga {saga.name} has a sample of {type(event).__qualname__}, but does not handle that event; add a handler, "
+                "or if it is an answer, give it to saga.sample_answers(...)"
             )
         if not saga.is_own(event):
             raise ConfigError(f"saga {saga.name}: accepts= refuses its sample of {type(event).__qualname__}; give another")
@@ -135,7 +135,7 @@ class SagaTransitionGenerator:
                     pack_value(answer, describe(cls))
                 except Exception:  # a validator may raise anything
                     self.missing.add(
-                        f"{cls.__qualname__} cannot be made from its command's fields; give it to "
+                        f"{cls.__qualname__} cannot be created from its command's fields; give it to "
                         f"saga.sample_answers({declared.command.cls.__qualname__}, lambda command: [...])"
                     )
                 else:

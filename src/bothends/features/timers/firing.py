@@ -105,7 +105,7 @@ class DueTimerOutboxWriter:
                 "timers_not_fired",
                 error=_describe(error),
                 effect=f"due timers wait, and are tried again in {SWEEP_S:.0f} s",
-                do="give this role the rights that `bothends schema sql --grants relay=ROLE` prints",
+                do="give this role the privileges that `bothends schema sql --grants relay=ROLE` prints",
             )
             self.schedule.rest(time.monotonic(), SWEEP_S)
             return 0

@@ -26,7 +26,7 @@ class HandlerRunTimers:
         service = self._scope.runner.config.consumer.service
         if source not in (None, service.source):
             raise ConfigError(
-                f"the timers of {source!r} got the ctx of a handler of {service.name!r}: use ctx.timers for that service's "
-                f"own, or pass ctx.connection if both have one database"
+                f"the timers of {source!r} were passed the ctx of a handler of {service.name!r}: use ctx.timers for that "
+                "service's own timers, or pass ctx.connection if both services share a database"
             )
         return service.timers

@@ -144,7 +144,10 @@ def _cursor_of(match: ScheduledEventMatch) -> _ScheduledListCursor:
 
 
 def _decode_cursor(text: str) -> _ScheduledListCursor:
-    wrong = ConfigError(f"{text[:40]!r} names no page; give `next` of the page before as it is, or begin again")
+    wrong = ConfigError(
+        f"{text[:40]!r} is not a valid page cursor; pass the previous page's `next` value unchanged, or start from the first "
+        "page"
+    )
     try:
         cursor = msgspec.json.decode(base64.urlsafe_b64decode(text), type=_ScheduledListCursor)
     except (ValueError, msgspec.DecodeError) as error:
@@ -177,7 +180,7 @@ def find(where: Places, id: str | None, timer: str | None, version: str = "") ->
     ``version`` contains the due time, which lets an index find the id. The returned entry need not have that version.
     """
     if id is None and timer is None:
-        raise ConfigError("nothing is named; give the id of an event, or the name of a timer")
+        raise ConfigError("no event or timer was specified; give the id of an event, or the name of a timer")
     due_s = unix_of(version.partition("-")[0])
     matches = _search(where, id, timer, due_s) or (_search(where, id, timer, None) if due_s is not None else [])
     owners = sorted({(match.database.name, match.entry.source) for match in matches})

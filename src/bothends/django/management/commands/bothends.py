@@ -12,11 +12,11 @@ from bothends import cli
 
 
 class Command(BaseCommand):
-    help = "Run relays and workers, and see and repair events: run, status, health, dead, ..."
+    help = "Run relays and workers, and inspect and repair events: run, status, health, dead, ..."
     requires_system_checks = ("bothends",)
 
     def add_arguments(self, parser: CommandParser) -> None:
-        parser.add_argument("arguments", nargs=REMAINDER, help="A command of bothends, with its options.")
+        parser.add_argument("arguments", nargs=REMAINDER, help="A bothends command, with its options.")
 
     def get_check_kwargs(self, options: Any) -> Any:
         return {"tags": self.requires_system_checks, "databases": list(connections)}
@@ -45,7 +45,7 @@ class Command(BaseCommand):
         """Runs a bothends command for ``call_command``. The command writes to the process's own stdout and stderr."""
         app = ["--app", "bothends.django.app"] if _takes_app(arguments) else []
         if status := cli.run([*arguments, *app]):
-            raise CommandError(f"bothends {' '.join(arguments[:2])} has ended with status {status}", returncode=status)
+            raise CommandError(f"bothends {' '.join(arguments[:2])} exited with status {status}", returncode=status)
 
 
 def _takes_app(arguments: list[str]) -> bool:

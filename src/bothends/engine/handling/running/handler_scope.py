@@ -95,8 +95,8 @@ class HandlerScope:
 
     def _build_too_late_error(self, what: str) -> EffectNotAllowed:
         return too_late(
-            f"ctx.{what} after the handler has returned: its transaction is over, or another message's; wait in the "
-            f"handler for the tasks and threads that it starts",
+            f"ctx.{what} after the handler has returned: the transaction has ended, or now belongs to another message; make "
+            "the handler wait for the tasks and threads that it starts",
             consumer=self.runner.config.consumer.name,
             id=self._delivery.name[1],
         )
@@ -311,8 +311,8 @@ class EffectsHandlerScope(HandlerScope):
         self._require_no_transaction(f"once({name!r})")
         if not self.runner.is_async and inspect.iscoroutinefunction(call):
             raise EffectNotAllowed(
-                f"ctx.once({name!r}) got a coroutine function, which this handler cannot await; no call was made: give a plain "
-                f"function, or make the handler `async def`"
+                f"ctx.once({name!r}) got a coroutine function, which this handler cannot await; no call was made: pass a "
+                "plain function, or make the handler `async def`"
             )
         steps = self._call_once(name, call, result=result, key=key, if_unknown=if_unknown)
         spans = traces.active()
@@ -350,7 +350,9 @@ class EffectsHandlerScope(HandlerScope):
         """Fails the run as a database outage if ``error`` shows one. ``error`` must come from a statement on the worker's
         connection before ``begin``. Any other error comes from the systems that the handler calls."""
         if cannot_work(error):
-            self.failed = StoreUnavailable(f"the database cannot do its work: {describe_error(error, self._delivery.hide)}")
+            self.failed = StoreUnavailable(
+                f"the database cannot process statements: {describe_error(error, self._delivery.hide)}"
+            )
 
     def execute(self, wanted: Sql | SleepCommand | Callable[[], Any], /) -> Any:
         """Executes one step of ``ctx.once``: a statement, a pause, or the user's call. Statements run on the worker's
@@ -475,11 +477,13 @@ class OnDeadScope(HandlerScope):
         raise _build_open_transaction_error(f"once({name!r})")
 
     def reply(self, answer: object) -> NoReturn:
-        raise EffectNotAllowed("ctx.reply in an on_dead function: the caller of a dead command gets its failure; use ctx.emit")
+        raise EffectNotAllowed(
+            "ctx.reply in an on_dead function: the caller of a dead-lettered command receives the failure; use ctx.emit"
+        )
 
 
 def _build_open_transaction_error(what: str) -> EffectNotAllowed:
     return EffectNotAllowed(
         f"ctx.{what} in an on_dead function, which runs in the dead letter's transaction: use ctx.session or ctx.connection, "
-        f"and for an outside call emit an event whose handler has effects=True"
+        "and for an external call emit an event whose handler has effects=True"
     )

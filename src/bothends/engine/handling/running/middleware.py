@@ -78,8 +78,8 @@ def _make_asynchronous(function: Callable[[Any, Any], Any]) -> Callable[[Any, An
             if "event loop" not in str(error):
                 raise
             raise ConfigError(
-                f"{error}: the handler counts as a coroutine function; if its decorator runs the coroutine itself, annotate "
-                f"ctx as Context"
+                f"{error}: the handler is treated as a coroutine function; if its decorator runs the coroutine itself, "
+                "annotate ctx as Context"
             ) from error
         return await _await_result(result)
 
@@ -131,6 +131,6 @@ def _apply_async_middleware(middleware: Callable[..., Any], call_next: Callable[
 def _build_async_middleware_error(middleware: Callable[..., Any]) -> ConfigError:
     name = name_of(middleware)
     return ConfigError(
-        f"middleware {name} gives a coroutine, but the handlers that it surrounds do not; write "
-        f"def {name.rpartition('.')[2]}(event, ctx, call_next): return call_next(event, ctx)"
+        f"middleware {name} returns a coroutine, but the handlers that it wraps are synchronous; write def "
+        f"{name.rpartition('.')[2]}(event, ctx, call_next): return call_next(event, ctx)"
     )

@@ -167,7 +167,7 @@ class OnceCallExecutor:
             if row.key != key:
                 raise EffectNotAllowed(
                     f"ctx.once({effect.name!r}) was called with the idempotency key {row.key!r} before, and with {key!r} now: "
-                    f"derive the key from the event alone, so that every run gives the same one"
+                    "derive the key from the event alone, so that every attempt uses the same key"
                 )
             state = OutsideCallStatus(row.state)
             move = next_move(state, leased=row.leased, if_unknown=policy)
@@ -180,7 +180,7 @@ class OnceCallExecutor:
             if claimed is None:
                 continue
             if move is OutsideCallNextAction.HOLD:
-                error_text = row.error or "the worker died in the call"
+                error_text = row.error or "the worker died during the call"
                 yield from self._record_call_failed(effect, claimed, OutsideCallStatus.UNKNOWN, error_text)
                 raise _build_unknown_outcome_error(effect.name, key, row.error)
             if move is OutsideCallNextAction.CALL:
@@ -254,13 +254,13 @@ class OnceCallExecutor:
 
     def _check_name_and_key(self, name: str, key: str | None) -> None:
         if not 0 < len(name) <= NAME_MAX:
-            raise EffectNotAllowed(f"an effect's name has 1 to {NAME_MAX} characters, not {len(name)}")
+            raise EffectNotAllowed(f"an effect's name must have 1 to {NAME_MAX} characters, not {len(name)}")
         if self.retains_doubt and name in RESERVED_NAMES:
-            raise EffectNotAllowed(f"ctx.once({name!r}): a consumer with on_dead needs that name itself; choose another one")
+            raise EffectNotAllowed(f"ctx.once({name!r}): that name is reserved in a consumer with on_dead; choose another name")
         if name in self._used_names:
-            raise EffectNotAllowed(f"ctx.once({name!r}) twice in one run: each effect needs a name of its own")
+            raise EffectNotAllowed(f"ctx.once({name!r}) twice in one attempt: each effect needs its own name")
         if key is not None and not 0 < len(key) <= KEY_MAX:
-            raise EffectNotAllowed(f"an idempotency key has 1 to {KEY_MAX} characters, not {len(key)}")
+            raise EffectNotAllowed(f"an idempotency key must have 1 to {KEY_MAX} characters, not {len(key)}")
         self._used_names.add(name)
 
 
@@ -287,13 +287,13 @@ def _build_unknown_outcome_error(name: str, key: str, error: str | None = None) 
     quoted = (error or "")[:_QUOTED_MAX]
     if quoted.startswith(_UNFIT):
         return OutcomeUnknown(
-            f"{name!r} (key {key}) has returned, but {quoted}. Correct the handler, look the result up, then "
-            f"`bothends dead redrive ID --effect {shlex.quote(name)}=done:JSON`"
+            f"{name!r} (key {key}) has returned, but {quoted}. Correct the handler, look up the result, then run `bothends "
+            f"dead redrive ID --effect {shlex.quote(name)}=done:JSON`"
         )
     ending = f". The call ended with {quoted}" if quoted else ""
     return OutcomeUnknown(
-        f"whether {name!r} (key {key}) has happened is not known: find out, then "
-        f"`bothends dead redrive ID --effect {shlex.quote(name)}=repeat|not-done|done:JSON`" + ending
+        f"it is unknown whether the call {name!r} (key {key}) took effect: find out, then run `bothends dead redrive ID "
+        f"--effect {shlex.quote(name)}=repeat|not-done|done:JSON`" + ending
     )
 
 
@@ -302,20 +302,23 @@ def _decode_result(codec: Codec, stored: bytes, name: str) -> Any:
         return codec.decode(stored)
     except Undecodable as error:
         raise OutcomeUnknown(
-            f"{name!r} has happened, but its stored result does not fit result= ({error}): correct the type and redrive; if "
-            f"an operator gave the result, `bothends dead redrive ID --effect {shlex.quote(name)}=done:JSON` replaces it"
+            f"the call {name!r} took effect, but its stored result does not fit result= ({error}): correct the type and "
+            f"redrive; if an operator gave the result, `bothends dead redrive ID --effect {shlex.quote(name)}=done:JSON` "
+            "replaces it"
         ) from error
 
 
 def _encode_result(codec: Codec, value: Any, name: str) -> bytes:
     if value is NotDone.NOT_DONE:
-        raise TypeError(f"the call of ctx.once({name!r}) returned NOT_DONE, which only if_unknown may")
+        raise TypeError(f"the call of ctx.once({name!r}) returned NOT_DONE, which only if_unknown may return")
     if inspect.iscoroutine(value):
         value.close()
         raise NotAwaited(f"the function for ctx.once({name!r}) returned a coroutine, which has not run: write await there")
     stored: bytes = codec.encode(value)
     if len(stored) > RESULT_MAX:
-        raise EffectNotAllowed(f"the result of ctx.once({name!r}) has {len(stored)} bytes; {RESULT_MAX} at most: store less")
+        raise EffectNotAllowed(
+            f"the result of ctx.once({name!r}) has {len(stored)} bytes; the limit is {RESULT_MAX}, so return a smaller result"
+        )
     return stored
 
 

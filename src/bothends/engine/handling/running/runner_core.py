@@ -190,7 +190,7 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
             return error
         asking = scope.requests
         if orm.shows_outage(error) or (asking is not None and any(cause is asking.outage for cause in within(error))):
-            return with_cause(ExtraConnectionFailed("the database has refused or lost a connection of a handler"), error)
+            return with_cause(ExtraConnectionFailed("the database has refused or lost a handler's connection"), error)
         return error
 
     def _wrap_handler(self, handler: Handler) -> Callable[[Any, Any], Any]:

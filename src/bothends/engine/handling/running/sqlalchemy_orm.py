@@ -47,14 +47,14 @@ def check_factory(consumer: Consumer) -> None:
     options = getattr(factory, "kw", {})
     if options.get("binds"):
         raise ConfigError(
-            f"service {consumer.service.name}: session_factory has binds=, several databases; a handler's effects must be in "
-            f"the database of its inbox: give a factory without binds="
+            f"service {consumer.service.name}: session_factory has binds=, which spans several databases; a handler must "
+            "write to the database that contains its inbox: pass a factory without binds="
         )
     session = factory()
     if session is factory():
         raise ConfigError(
-            f"service {consumer.service.name}: session_factory returns the same session each time, but each run needs its "
-            f"own: give it the sessionmaker, not a scoped_session"
+            f"service {consumer.service.name}: session_factory returns the same session each time, but each attempt needs its "
+            "own session: pass the sessionmaker, not a scoped_session"
         )
     is_async = isinstance(session, AsyncSession)
     if is_async and not consumer.is_async:
@@ -76,7 +76,9 @@ def _flush_as_before_commit(session: Session, connection: Connection) -> None:
         if not (session.new or session.dirty or session.deleted):
             break
     else:
-        raise ConfigError(f"the session still has changes after {_FLUSHES_MAX} flushes: find the hook that adds one each time")
+        raise ConfigError(
+            f"the session still has changes after {_FLUSHES_MAX} flushes: find the hook that adds a change on every flush"
+        )
     # Release any savepoint that is still open. The next session would otherwise join it, and could roll it back.
     while (open_savepoint := connection.get_nested_transaction()) is not None:
         open_savepoint.commit()
@@ -101,8 +103,8 @@ def _prevent_disconnect_on_cancel(context: ExceptionContext) -> None:
 def _refuse_other_connections(session: Session, transaction: SessionTransaction, connection: Connection) -> None:
     if session.info.get("bothends_handler", connection) is not connection:
         raise ConfigError(
-            "ctx.session uses another connection than the worker's, where nothing would be committed: session_factory must "
-            "pass bind= on, and get_bind() must return that bind"
+            "ctx.session does not use the worker's connection, so nothing would be committed: session_factory must pass bind= "
+            "on, and get_bind() must return that bind"
         )
 
 
@@ -251,8 +253,8 @@ class _SqlalchemyOrmBase(OrmAdapter):
 
     def _refuse_late_use(self, *_: Any, **__: Any) -> NoReturn:
         raise too_late(
-            "a session is used after the handler has returned, or after its block of ctx.reading(): take ctx.session anew in "
-            "each run, and wait in the handler for the tasks and threads that it starts",
+            "a session is used after the handler has returned, or after its ctx.reading() block: get ctx.session again in "
+            "each attempt, and make the handler wait for the tasks and threads that it starts",
             consumer=self._consumer,
         )
 

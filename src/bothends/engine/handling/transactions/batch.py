@@ -118,7 +118,7 @@ class FetchedBatchProcessor(MessageProcessorBase):
         ids = yield from self.inbox.topic_ids(self.config.number)
         for topic, log in {(delivery.record.origin.topic, delivery.record.log) for delivery in self.deliveries}:
             if log and queue_of(topic) is None and ids.get(topic, log) != log:
-                raise Released("its topic was deleted and made anew")
+                raise Released("its topic was deleted and created again")
         # Ask again, because the answer may have changed during the query.
         yield ControlCommand.FENCE
 
@@ -243,7 +243,7 @@ class FetchedBatchProcessor(MessageProcessorBase):
                 if (hashes.get(name) or delivery.hash) == delivery.hash:  # ``inbox.add`` without a body stores no hash
                     writes.outcomes.append((delivery, DeliveryOutcome.DUPLICATE))
                 else:
-                    error = "the inbox has this id with another content"
+                    error = "the inbox has this id with different content"
                     fingerprint = fingerprint_of_reason("conflict", delivery.message.type)
                     self._park_or_dead_letter(
                         delivery, DeliveryOutcome.CONFLICT, writes, reason="conflict", error=error, fingerprint=fingerprint
@@ -356,7 +356,7 @@ class FetchedBatchProcessor(MessageProcessorBase):
             elif (yield from execute_bookkeeping(self._settle_out_of_sequence([delivery], writes))):
                 # The message had to wait at the earlier check, but may run now. Roll back and try again, since committing would
                 # leave an inbox row for a message that never ran.
-                raise Contended(Superseded("the key was freed in this moment"))
+                raise Contended(Superseded("the key was unblocked concurrently"))
         yield from self._write_and_commit([delivery], writes, transaction)
 
 

@@ -26,7 +26,7 @@ CONTENDED_SHARE = 2
 CONTENTIONS_MAX = 50
 """The number of deadlocks and serialization failures that one message may have before they count as a failed attempt."""
 _LOCK_CONFLICT_BACKOFF = Backoff(0.001, 0.05)
-_NOT_REPEATED = "with at_most_once nothing is run twice"
+_NOT_REPEATED = "with at_most_once, a handler is never called twice"
 _log = logs.get("worker")
 
 
@@ -99,7 +99,9 @@ class FailingMessageIsolator:
         if head.contentions > CONTENTIONS_MAX:
             head.contentions = 0
             if contended.early or not may_call_user_code(head):
-                raise StoreUnavailable(f"every try of the transaction met a lock: {describe_error(error)}") from error
+                raise StoreUnavailable(
+                    f"every attempt at the transaction hit a lock conflict: {describe_error(error)}"
+                ) from error
             self._count_failed_attempt(head, error)
         # Pause for a random time, so that the two transactions do not collide again in the same way.
         yield SleepCommand(_LOCK_CONFLICT_BACKOFF.after(head.contentions + 1) * self._config.random())
@@ -118,7 +120,7 @@ class FailingMessageIsolator:
     def fail_if_run_must_not_repeat(self, delivery: Delivery) -> None:
         """If runs must not repeat, counts a run that has begun and was not committed as failed, whatever has undone it."""
         if not self._config.policy.may_repeat_runs and delivery.begun and delivery.failure is None:
-            text = f"the run was undone, or its COMMIT got no answer; {_NOT_REPEATED}"
+            text = f"the handler's transaction was rolled back, or its COMMIT got no answer; {_NOT_REPEATED}"
             self._count_failed_attempt(delivery, StoreUnavailable(text))
 
     def fail_if_begun_elsewhere(self, delivery: Delivery, *, is_suspect: bool) -> None:
@@ -126,7 +128,7 @@ class FailingMessageIsolator:
         message, its row shows such a run. For a record from the broker, only the start marker does."""
         has_begun = is_suspect if delivery.stored is None else delivery.stored.crashes > 0
         if not self._config.policy.may_repeat_runs and has_begun and delivery.is_runnable:
-            text = f"a worker has begun this message, and has not finished it; {_NOT_REPEATED}"
+            text = f"a worker started to handle this message, but did not finish; {_NOT_REPEATED}"
             self._count_failed_attempt(delivery, Permanent(text, reason="worker_lost"))
 
     def count_crashes(self, delivery: Delivery, suspect: CrashSuspect) -> None:

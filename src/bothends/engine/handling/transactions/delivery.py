@@ -266,7 +266,7 @@ class Delivery(msgspec.Struct, eq=False):
             assert self.message is not None
             assert self.handler is not None
             if (event := event_of(self.message, self.handler.event)) is DROPPED:
-                raise Undecodable("an upcaster has dropped the event between two runs of its handler", reason="schema")
+                raise Undecodable("an upcaster has dropped the event between two attempts to handle it", reason="schema")
             self.event = event
         self.begun = True
         self.doubtful_runs += 1
@@ -321,8 +321,8 @@ def _decode_envelope(consumer: Consumer, record: Record) -> Delivery:
     # A queue delivers a message only once, so acknowledging it would lose it for every consumer.
     if handler is None and queue_of(record.origin.topic) is not None:
         problem = Undecodable(
-            f"no handler for the type {message.type!r}, only for {', '.join(sorted(consumer.handlers))}; its type is its "
-            f"property type, or what format=ForeignJson(type=...) says",
+            f"no handler for the type {message.type!r}, only for {', '.join(sorted(consumer.handlers))}; the type is read "
+            "from the message's type property, or as set by format=ForeignJson(type=...)",
             reason="no_handler",
         )
         return Delivery(record, DecodeStatus.BROKEN, message, hash=content_hash(message.body), problem=problem)
@@ -373,7 +373,7 @@ def with_body(delivery: Delivery) -> Delivery:
         return delivery
     if (message.version or 1) > handler.event.version:
         delivery.decoded = DecodeStatus.NEWER
-        text = f"{message.type} has version {message.version}; this worker knows up to {handler.event.version}"
+        text = f"{message.type} has version {message.version}; this worker supports versions up to {handler.event.version}"
         delivery.problem = Undecodable(text, reason="schema")
         return delivery
     try:

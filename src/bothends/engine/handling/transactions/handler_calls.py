@@ -33,7 +33,7 @@ from bothends.engine.handling.transactions.verdict import (
 )
 from bothends.errors import StoreUnavailable, Undecodable
 
-DEADLOCK = "its transaction has lost a deadlock"
+DEADLOCK = "its transaction was aborted by a deadlock"
 T = TypeVar("T")
 W = TypeVar("W", bound=PendingOutcomeWrites)
 
@@ -77,7 +77,7 @@ class RolledBackRunCollector:
         """Records that an error that uses no retry has ended the open transaction, whose COMMIT may have succeeded all the
         same. Returns whether any run was discarded."""
         is_outage = isinstance(error, StoreUnavailable)
-        reason = "its connection was lost, or the database cannot work" if is_outage else type(error).__name__
+        reason = "its connection was lost, or the database is unavailable" if is_outage else type(error).__name__
         before = len(self._unreported)
         self.rolled_back(reason, is_routine=False)
         return len(self._unreported) > before

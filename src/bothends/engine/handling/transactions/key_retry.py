@@ -188,7 +188,7 @@ class ParkedKeyRetrier(MessageProcessorBase):
         runs."""
         assert delivery.stored is not None
         if not (yield from begin_with(self.inbox.hold(self.config.number, self.lease))):
-            raise Released("another worker has the key")
+            raise Released("another worker holds the key's lease")
         yield from self.inbox.postpone(self.config.number, delivery.stored._replace(crashes=1))
         yield ControlCommand.COMMIT
 
@@ -250,7 +250,7 @@ class ParkedKeyRetrier(MessageProcessorBase):
         # A row that ``inbox.add`` has written may have no hash.
         hashes = {row.hash for row in known.values() if row.hash or not _was_stored_with_id(delivery)}
         if delivery.hash and hashes - {delivery.hash}:
-            error = f"the inbox has the id {delivery.name[1]!r} with another content"
+            error = f"the inbox has the id {delivery.name[1]!r} with different content"
             if _was_stored_with_id(delivery):  # it was parked without an inbox
                 assert delivery.stored is not None
                 outcome = DeliveryOutcome.CONFLICT
@@ -347,7 +347,7 @@ class ParkedKeyRetrier(MessageProcessorBase):
         # Lock the key's row and check the lease. If it has expired and another worker has taken the key, that worker may be
         # running the same messages, so this transaction must not commit.
         if not (yield from self.inbox.hold(number, self.lease)):
-            raise Released("another worker has the key")
+            raise Released("another worker holds the key's lease")
         if writes.removed:
             yield from self.inbox.remove(number, key, writes.removed, redriven=writes.redriven)
         # An earlier release with an inbox may have left rows, which parking has set to parked. Mark them as processed.

@@ -17,10 +17,16 @@ from bothends.stores.steps import Steps
 
 LATE, UNPROVEN = "late", "maybe_handled"
 """Reasons of dead letters."""
-_LATE_FIX = 'redrive it if it may run after them; consumer(late="run") always lets it'
+_LATE_FIX = 'redrive it if it is safe to handle out of order; consumer(late="run") always allows that'
 _UNPROVEN_FIX = "redrive it only if its effect is missing"
-_CAUSES = {RESTORE: "it waited in a restored backup", RECOVERY: "it was read after the position was lost"}
-_NOT_ITS_TIME = "at its time this consumer had not begun, had no inbox or no handler for it, or was moved past it"
+_CAUSES = {
+    RESTORE: "the event was waiting in a restored backup",
+    RECOVERY: "the event was read after the consumer's position was lost",
+}
+_NOT_ITS_TIME = (
+    "when it was published, this consumer had not started or had no inbox or no handler for it, or the consumer's position "
+    "was moved past it"
+)
 _SKEW_S = 3_600.0
 
 Name = tuple[str, str]
@@ -97,21 +103,21 @@ def find_reason_to_refuse(
         return None
     record = record or (yield from coverage.answered(config.store.admin, config.number))
     if (why := (yield from _explain_why_maybe_handled(config, delivery, resent, record))) is not None:
-        how = _CAUSES.get(resent.resend, "it was resent")
+        how = _CAUSES.get(resent.resend, "the event was resent")
         return UNPROVEN, f"{how}, and may have been handled before: {why}; {_UNPROVEN_FIX}"
     key = delivery.record.key
     if key is None or consumer.late == "run" or delivery.sequence is not None:  # versions have their own order
         return None
     if (yield from _find_later_events_received(config, delivery, part, fresh)):
-        return LATE, f"it was resent, and later events of its key came before it; {_LATE_FIX}"
+        return LATE, f"the event was resent, and newer events with the same key arrived before it; {_LATE_FIX}"
     probes = newest = 0
     if resent.probes:
         topic = delivery.record.origin.topic
         probes, newest = yield from coverage.probed(config.store.admin, config.number, resent.resend, topic, queue_key(key))
     if newest > resent.place:
-        return LATE, f"it was resent, and later events of its key came before it; {_LATE_FIX}"
+        return LATE, f"the event was resent, and newer events with the same key arrived before it; {_LATE_FIX}"
     if resent.overtaken or resent.after is not None or probes < resent.probes:
-        return LATE, f"it was resent, and later events of its key may have come before it; {_LATE_FIX}"
+        return LATE, f"the event was resent, and newer events with the same key may have arrived before it; {_LATE_FIX}"
     return None
 
 
@@ -122,7 +128,7 @@ def _explain_why_maybe_handled(
     topic = delivery.record.origin.topic
     type_ = "" if delivery.message is None else delivery.message.type
     if type_ in config.former_types:
-        return "this consumer has no handler for it any more, and another may have"
+        return "this consumer no longer has a handler for it, and another consumer may have handled it"
     if (why := _explain_why_inbox_cannot_tell(config, delivery, resent)) is not None:
         return why
     ahead_s = max(0.0, resent.sent - record.now_s)
@@ -132,7 +138,7 @@ def _explain_why_maybe_handled(
         # The event was not published to this inbox. It is being read after a reset, or by a new consumer.
         return None if first > record.skipped_until(topic) else _NOT_ITS_TIME
     if record.purged_until and not first > record.purged_until:
-        return "the inbox has been purged of its time"
+        return "the inbox rows from that time have been purged"
     # An event that waited in a backup may just as well have waited through an upgrade, and what a recovery finds in a queue may
     # simply be its backlog. In these cases it is enough that no other consumer has handled the event.
     is_in_doubt = resent.resend == RECOVERY and (config.on_queues or cannot_verify(config.consumer))
@@ -140,7 +146,7 @@ def _explain_why_maybe_handled(
     if not first > (record.given_until if only_by_others else record.since)(topic, type_):
         return _NOT_ITS_TIME
     if (yield from coverage.is_dropped(config.store.admin, config.number, delivery.name)):
-        return "it was passed over: it had no handler, an upcaster has dropped it, or an operator has skipped or dismissed it"
+        return "it was ignored earlier: it had no handler, an upcaster dropped it, or an operator skipped or dismissed it"
     return None
 
 

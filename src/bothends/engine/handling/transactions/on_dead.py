@@ -41,10 +41,10 @@ if TYPE_CHECKING:
 CRASHES_MAX = 5
 """The number of process crashes after which an ``on_dead`` function is given up, if the consumer has
 ``Retry(crashes=None)``."""
-_STILL_RUNS = "its last run has not ended, and may still succeed"
+_STILL_RUNS = "the handler's last attempt has not ended, and may still succeed"
 _ENDED = "the handler has ended its transaction, so some of its writes may be committed"
 _UNANSWERED = "a COMMIT of its handler got no answer"
-_BARRED = "an earlier dead letter of the message has left open whether it was handled"
+_BARRED = "an earlier dead letter of this message left it unknown whether the message was handled"
 
 
 class _FailureSavedBeforeOnDead(msgspec.Struct):
@@ -134,7 +134,7 @@ class OnDeadCall:
         row = self._config.store.admin, self._config.number, self._delivery.name
         state = yield from on_dead.lock(*row)
         if state is OnDeadCallbackState.DONE and self.stand_in.may_be_committed and self._delivery.stored is not None:
-            raise Released("its COMMIT without an answer has landed, so its key must be read anew")
+            raise Released("its unanswered COMMIT succeeded, so its key must be read again")
         if state is OnDeadCallbackState.DONE or has_committed(
             self._failure.history
         ):  # without an inbox the row may be purged first

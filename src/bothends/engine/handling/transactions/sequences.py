@@ -53,7 +53,7 @@ def _decide_on_version_gap(
     parked = delivery.stored
     error = (
         f"{entity.key!r:.200} has version {version}, but version {applied + 1} has not been handled: redrive or resend it, or "
-        f"give it up with `bothends keys advance`"
+        "skip it with `bothends keys advance`"
     )
     stored = delivery.to_stored(reason=_GAP, error=error, fingerprint="")
     stored = stored._replace(queue=entity.gap_key(version, delivery.name), fingerprint=fingerprint_of_reason(_GAP, stored.type))

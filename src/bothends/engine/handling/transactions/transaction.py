@@ -78,7 +78,7 @@ class MessageProcessorBase(ABC):
         self.calls.open_call = None
         self.config.suspects.leave(culprits[0].name)
         self.blame.handle_timeout(culprits, error)
-        self.discarded_runs.rolled_back("a handler of its transaction has run longer than timeout_s")
+        self.discarded_runs.rolled_back("a handler in the same transaction has run longer than timeout_s")
 
     def _select_for_transaction(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
         """Returns the first of these messages that may share one transaction."""
@@ -180,7 +180,7 @@ class MessageProcessorBase(ABC):
         except HandlerFailed as failed:
             yield ControlCommand.ROLLBACK
             yield from self.blame.handle_failed_call(failed.deliveries, failed.error)
-            self.discarded_runs.rolled_back("a handler of its transaction has failed")
+            self.discarded_runs.rolled_back("a handler in the same transaction has failed")
         except PipelineFailed as failed:
             yield ControlCommand.ROLLBACK
             self.blame.disable_pipelining(part, failed.error)
@@ -189,7 +189,7 @@ class MessageProcessorBase(ABC):
             yield ControlCommand.ROLLBACK
             # 40P01 is PostgreSQL's code for a deadlock.
             is_deadlock = any(sqlstate_of(cause) == "40P01" for cause in within(contended.error))
-            self.discarded_runs.rolled_back(DEADLOCK if is_deadlock else "its transaction has lost against another one")
+            self.discarded_runs.rolled_back(DEADLOCK if is_deadlock else "its transaction conflicted with another transaction")
             yield from self.blame.handle_lock_conflict(part, contended)
         except UnattributedFailure as unattributed:
             yield ControlCommand.ROLLBACK
@@ -214,7 +214,7 @@ class MessageProcessorBase(ABC):
         if late_failure is not None:
             yield from self.blame.handle_failed_call(late_failure.deliveries, late_failure.error)
             self.discarded_runs.runs.append(late_failure.deliveries)
-            self.discarded_runs.rolled_back("a handler of its transaction has failed")
+            self.discarded_runs.rolled_back("a handler in the same transaction has failed")
 
     def _finish_transaction(self, part: Sequence[Delivery], suspect: CrashSuspect | None) -> Commands[None]:
         """Cleans up after a transaction: ends a crash suspect's isolation, finishes the work of the hooks, and reports

@@ -142,15 +142,17 @@ def verdict(
         if run.begun and (full or (cannot_work(error) and run.transaction is not DriverTransactionState.OPEN)):
             # The error came from the worker's own database, because a fault of another database would have left the transaction
             # open. That is an outage, which uses no retry.
-            return with_cause(StoreUnavailable(f"the database cannot do its work: {_describe_driver_error(error)}"), error)
+            return with_cause(
+                StoreUnavailable(f"the database cannot process statements: {_describe_driver_error(error)}"), error
+            )
         return failed(error)
     # The handler returned normally, but may have caught an error that failed or ended the transaction. Its writes are lost
     # then, so the message must not count as processed.
     if run.begun and has_failed:
         return failed(
             SwallowedError(
-                "the handler went on after a database error, which had failed its transaction; let the error out, or use a "
-                "savepoint"
+                "the handler continued after a database error, which had aborted its transaction; let the exception "
+                "propagate, or use a savepoint"
             )
         )
     if run.begun and run.transaction is DriverTransactionState.ENDED:
@@ -174,13 +176,13 @@ def _find_self_inflicted_disconnect(run: HandlerResult) -> BaseException | None:
         return None
     if is_cancelled_twice(raised):
         return SwallowedError(
-            "the handler went on after it had cancelled a statement, which had closed its connection; let the error out, or "
-            "use asyncio.timeout and a savepoint (anyio's cancel scopes close the connection)"
+            "the handler continued after it had cancelled a statement, which had closed its connection; let the exception "
+            "propagate, or use asyncio.timeout and a savepoint (anyio's cancel scopes close the connection)"
         )
     if isinstance(raised, CancelledError):
         return SwallowedError(
-            "the handler went on after it had cancelled a statement, which did not end as it should, so its connection was "
-            "closed; find out why the statement goes on, or why requests to cancel it do not reach the database"
+            "the handler continued after it had cancelled a statement, which did not stop cleanly, so its connection was "
+            "closed; find out why the statement keeps running, or why cancel requests do not reach the database"
         )
     return raised if sqlstate_of(raised) in _TOO_SLOW else None
 
@@ -202,8 +204,8 @@ def _find_hidden_cause(run: HandlerResult) -> BaseException | None:
         return None
     if isinstance(raised, CancelledError):
         return SwallowedError(
-            "the handler went on after it had cancelled a statement, which had failed its transaction; let the error out, or "
-            "use a savepoint"
+            "the handler continued after it had cancelled a statement, which had aborted its transaction; let the exception "
+            "propagate, or use a savepoint"
         )
     return raised if is_full(raised) or (has_failed and fault_of(raised) is not DatabaseErrorKind.OTHER) else None
 
@@ -275,11 +277,13 @@ def _judge_lost_connection(
     forever."""
     was_ended = error is None or all(sqlstate_of(cause) in _SESSION_ENDED for cause in within(error))
     if silence is StalledConnectionSide.PROCESS and was_ended:
-        return blame(with_cause(HandlerTimeout("this process stood still, so its transaction was ended"), error))
+        return blame(with_cause(HandlerTimeout("this process stopped responding, so its transaction was terminated"), error))
     if silence is StalledConnectionSide.COMPUTING and was_ended:
-        text = "the transaction was ended while a handler of this process held the interpreter's lock"
+        text = "the transaction was terminated while a handler in this process held the global interpreter lock (GIL)"
         return blame(with_cause(HandlerTimeout(text), with_cause(StoreUnavailable(_describe_driver_error(error)), error)))
-    return with_cause(StoreUnavailable(f"the database went away before it answered: {_describe_driver_error(error)}"), error)
+    return with_cause(
+        StoreUnavailable(f"the database became unreachable before it answered: {_describe_driver_error(error)}"), error
+    )
 
 
 def _judge_database_timeout(
@@ -288,7 +292,7 @@ def _judge_database_timeout(
     """Returns the exception for a statement or transaction that the server ended for being too slow. It counts as the handler's
     timeout, or as an outage if this process was cut off from the database."""
     if silence is StalledConnectionSide.DATABASE:
-        text = f"the database did not hear this process in time: {_describe_driver_error(error)}"
+        text = f"the database did not receive this process's statements in time: {_describe_driver_error(error)}"
         return with_cause(StoreUnavailable(text), error)
     return blame(with_cause(HandlerTimeout(f"the database ended the transaction: {_describe_driver_error(error)}"), error))
 
@@ -317,15 +321,19 @@ def _is_already_failed_error(error: BaseException) -> bool:
 def _build_went_on_after_rollback_error(error: BaseException | None) -> HandlerEndedTransaction:
     return with_cause(
         HandlerEndedTransaction(
-            "the handler went on after a rollback, which undoes the worker's whole transaction (SQLAlchemy rolls back when a "
-            "flush fails): wrap what may fail in session.begin_nested(), a savepoint, or let the error out"
+            "the handler continued after a rollback, which undoes the worker's whole transaction (SQLAlchemy rolls back when "
+            "a flush fails): wrap the code that may fail in a savepoint with session.begin_nested(), or let the exception "
+            "propagate"
         ),
         error,
     )
 
 
 def _build_ended_by_handler_error(error: BaseException | None) -> HandlerEndedTransaction:
-    text = "the handler ended the worker's transaction; remove its COMMIT or ROLLBACK: the worker commits after it has returned"
+    text = (
+        "the handler ended the worker's transaction; remove its COMMIT or ROLLBACK: the worker commits after the handler has "
+        "returned"
+    )
     return with_cause(HandlerEndedTransaction(text), error)
 
 

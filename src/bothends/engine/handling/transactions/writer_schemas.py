@@ -60,6 +60,6 @@ def _warn_unchecked_protobuf(type: str, schema: object) -> None:
         "protobuf_unchecked",
         type=type,
         schema=str(schema),
-        effect="a message that has another place in the producer's .proto file is read as this type",
+        effect="a message type at a different position in the producer's .proto file is read as this type",
         do="set registry_url, so that its name is checked",
     )

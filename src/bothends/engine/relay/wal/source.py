@@ -221,7 +221,7 @@ class WalSource(OutboxTableSource):
         if not self.is_leader:
             return
         if broker_away and not self._has_permanent_slot and self.phase is not WalSourcePhase.POLLING:
-            self._fall_back_to_polling("the broker is away", announce=True)
+            self._fall_back_to_polling("the broker is unavailable", announce=True)
         elif self.phase is WalSourcePhase.POLLING:
             if now >= self._next_attempt_at and not (broker_away and not self._has_permanent_slot):
                 self._call_or_fall_back(lambda: self._prepare_slot(now))
@@ -284,8 +284,9 @@ class WalSource(OutboxTableSource):
         text = str(error).strip().partition("\n")[0] or "the connection was lost"
         if self._reads_messages and state == _UNDEFINED_OBJECT:  # PostgreSQL 18 and later can decode it
             text += (
-                ": the log cannot be decoded where there was no publication, even if there is one again. To give up the events "
-                f"added until now, run: select pg_replication_slot_advance('{self._slot}', pg_current_wal_insert_lsn())"
+                ": the write-ahead log cannot be decoded for a period without the publication, even if the publication exists "
+                f"again. To discard the events added until now, run: select pg_replication_slot_advance('{self._slot}', "
+                "pg_current_wal_insert_lsn())"
             )
         if isinstance(error, LogUnreadable) and not self._reads_messages:
             self._recreate_reason = text
@@ -375,7 +376,7 @@ class WalSource(OutboxTableSource):
                 reason=slot_plan.reason,
                 after=lsn_text(after),
                 until=lsn_text(until),
-                effect="events added between these positions of the log and not yet published are lost",
+                effect="events added between these positions of the write-ahead log and not yet published are lost",
             )
             self._run(self._steps.record_loss(self._slot, after, until, slot_plan.reason))
         done = 0 if facts.ahead else facts.position or 0
@@ -396,7 +397,10 @@ class WalSource(OutboxTableSource):
                 slot=self._slot,
                 reason=self._lost_range[1],
                 after=lsn_text(facts.position),
-                effect="events added after this position of the log and not yet published are lost; a new slot is made",
+                effect=(
+                    "events added after this position of the write-ahead log and not yet published are lost; a new "
+                    "replication slot is created"
+                ),
             )
         if slot_plan.action == "recreate":
             _log.warning("slot_recreated", slot=self._slot, reason=slot_plan.reason)
@@ -410,8 +414,9 @@ class WalSource(OutboxTableSource):
         publication_id = self._run(slots.published())
         if publication_id is None:
             self._fall_back_to_polling(
-                f"the publication {slots.publication} does not publish the outbox's inserts by its root table: drop it, "
-                "and a new one is made. Or a child table of the outbox is unlogged: set it to logged"
+                f"the publication {slots.publication} does not publish the outbox's inserts by its root table: drop the "
+                "publication, and it is created again. If a child table of the outbox is unlogged, set that table to logged "
+                "instead"
             )
             return
         self._publication_id = publication_id
@@ -545,7 +550,7 @@ def drop_slot_over_budget(run: StepFunctionRunner, slots: ReplicationSlotSteps, 
         slot=slot,
         retained_mb=round(retained / 1e6),
         effect="the slot is dropped, and relays poll the outbox table",
-        do="raise wal_budget_mb if the disk has room",
+        do="raise wal_budget_mb if the disk has enough free space",
     )
     try:
         run(slots.free(slot))
