@@ -36,7 +36,7 @@ _STALL = """
     select coalesce(extract(epoch from max(at - before)), 0) from (
         select at, lag(at) over (order by at) before from effects_log) e"""
 """The longest time without any effect."""
-_FROZEN = "this process stood still, so its transaction was ended"
+_FROZEN = "this process stopped responding, so its transaction was terminated"
 """A worker cannot tell whether its handler has frozen it or something else has, so such a run uses an attempt."""
 
 

@@ -61,4 +61,4 @@ def test_health_names_the_wait_and_warns_before_the_retention_ends_it(shelf, tmp
 
 def test_a_try_that_no_worker_makes_is_not_promised():
     outage = {"name": "order.placed", "system": "stripe", "state": "probing", "age_s": 500.0, "next_try_s": 0.0, "values": []}
-    assert describe_outage(outage).endswith("a try is running, or waits for a worker")
+    assert describe_outage(outage).endswith("a probe is running, or is waiting for a worker")

@@ -198,7 +198,7 @@ def test_a_second_dead_letter_of_one_message_is_closed_when_the_first_waits(shel
     first, second, edited = (shelf.letter("m1", inbox=inbox, offset=n) for n, inbox in enumerate(("d", None, None)))
     shelf.run(edit(shelf.admin, edited, b"{}", ANNA))
     assert [shelf.run(redrive(shelf.admin, number, ANNA)) for number in (first, second)] == ["redriven", "already_waiting"]
-    with pytest.raises(OperatorCommandRefused, match="another body"):
+    with pytest.raises(OperatorCommandRefused, match="a different body"):
         shelf.run(redrive(shelf.admin, edited, ANNA))
     assert [shelf.letter_state(number) for number in (first, second, edited)] == ["redriven", "discarded", "open"]
     assert (shelf.waiting(), shelf.inbox_state("m1")) == (["m1"], "k")

@@ -77,7 +77,7 @@ def test_relative_and_absolute_paths(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 def test_somebody_elses_database_is_left_alone(path: Path, holder: sqlite3.Connection) -> None:
     holder.execute("create table orders (id)")
-    with pytest.raises(ConfigError, match="no bothends log"):
+    with pytest.raises(ConfigError, match="not a bothends log"):
         EmbeddedBroker(f"embedded:///{path}").create_topic("t", 1)
     assert holder.execute("select name from sqlite_master").fetchall() == [("orders",)]
 

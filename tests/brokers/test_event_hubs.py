@@ -163,7 +163,7 @@ def test_refused_admin_requests_say_what_to_do(hub: KafkaBroker, topic: str) -> 
         hub.create_topic(f"{topic}2", 3)
     with pytest.raises(ConfigError, match="delete the event hub in Azure"):
         hub.delete_topic(topic)
-    with pytest.raises(ConfigError, match="its positions stay"):
+    with pytest.raises(ConfigError, match="the group's offsets remain"):
         hub.forget(f"{topic}.g")
     assert inbox_keep_s("stock", timedelta(days=8), [hub.window(topic)], Retry()) == 8 * 86_400
     assert inbox_keep_s("stock", None, [hub.window(topic)], Retry()) is None

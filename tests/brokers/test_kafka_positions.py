@@ -46,7 +46,7 @@ def test_the_text_of_another_tool_says_nothing(text: str | None) -> None:
 
 
 def test_a_text_that_a_broker_would_refuse_is_not_sent() -> None:
-    with pytest.raises(ConfigError, match=f"Kafka takes {METADATA_BYTES_MAX}"):
+    with pytest.raises(ConfigError, match=f"Kafka allows at most {METADATA_BYTES_MAX}"):
         encode(OffsetCommitMetadata(database="x" * METADATA_BYTES_MAX))
 
 

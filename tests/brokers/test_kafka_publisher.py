@@ -168,7 +168,7 @@ def test_a_queue_that_is_full_of_bytes_lets_nothing_overtake(nowhere: str) -> No
     publisher = KafkaBroker(f"kafka://{nowhere}/?queue.buffering.max.kbytes=100").publisher("p")
     publisher.send(0, [Outgoing("t", b"k", b"x" * 30_000, [])] * 10)
     for _ in range(2):
-        with pytest.raises(PublishError, match="send again after a report") as refusal:
+        with pytest.raises(PublishError, match="send again after a delivery report") as refusal:
             publisher.send(1, [Outgoing("t", b"k", b"small", [])])
         assert refusal.value.reason == "full"
         assert publisher.poll(0.01) == []
@@ -183,7 +183,7 @@ def test_handing_over_never_waits_for_the_broker(nowhere: str, monkeypatch: pyte
     plain = publisher._serve  # type: ignore[attr-defined]
     monkeypatch.setattr(publisher, "_serve", lambda producer, timeout_s: (waited.append(timeout_s), plain(producer, timeout_s)))
     publisher.send(0, [Outgoing("t", b"k", b"v", [])] * 350)
-    with pytest.raises(PublishError, match="no room"):
+    with pytest.raises(PublishError, match="no capacity"):
         publisher.send(1, [Outgoing("t", b"k", b"v", [])])
     assert sum(waited) == 0
     publisher.abandon()

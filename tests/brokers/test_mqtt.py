@@ -142,7 +142,7 @@ def test_a_topic_filter_belongs_to_one_database(serve: Serve) -> None:
 
 @pytest.mark.parametrize("given", ["", "a/#/b", "a+", "$share/g/a", "a\0"])
 def test_a_bad_topic_filter_is_refused(given: str, nowhere: str) -> None:
-    with closing(MqttBroker(f"mqtt://{nowhere}")) as broker, pytest.raises(ConfigError, match="no topic filter"):
+    with closing(MqttBroker(f"mqtt://{nowhere}")) as broker, pytest.raises(ConfigError, match="not a valid topic filter"):
         broker.queues.create("g", f"queue:{given}")
 
 

@@ -35,10 +35,15 @@ def test_an_overwritten_note_in_redis_is_named_in_an_error(redis_url, topic_pref
         try:
             for note in [*GARBAGE, b'["a", 1, NaN]', *(json.dumps([*one, 0.0]).encode() for one in TOPICS)]:
                 client.set(f"bothends:topic:{topic}", note)
-                assert f"'bothends:topic:{topic}' is not a note" in refusal(redis_url, topic), note[:50]
+                assert f"'bothends:topic:{topic}' does not contain valid bothends metadata" in refusal(redis_url, topic), note[
+                    :50
+                ]
             for note in GARBAGE:
                 client.hset("bothends:groups", topic, note)
-                with closing(open_broker(redis_url)) as broker, pytest.raises(BothendsError, match=f"{topic}.* is not a note"):
+                with (
+                    closing(open_broker(redis_url)) as broker,
+                    pytest.raises(BothendsError, match=f"{topic}.* does not contain valid bothends metadata"),
+                ):
                     broker._records.owner(topic, DatabaseId("a", "b"))
         finally:
             client.delete(f"bothends:topic:{topic}")
@@ -51,7 +56,7 @@ def test_an_overwritten_note_in_mqtt_is_named_in_an_error(mqtt_url, topic_prefix
         try:
             for note in OBJECTS:
                 program.publish(topic_note(topic), note, retain=True)
-                assert f"{topic_note(topic)!r} is not a note" in refusal(mqtt_url, topic), note[:50]
+                assert f"{topic_note(topic)!r} does not contain valid bothends metadata" in refusal(mqtt_url, topic), note[:50]
         finally:
             program.publish(topic_note(topic), b"", retain=True)
 

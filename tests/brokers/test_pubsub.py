@@ -81,7 +81,7 @@ def _numbers(records):
         ("pubsub://me:secret@host/shop", "HOST/PROJECT"),
         ("pubsub://host:port/shop", "HOST/PROJECT"),
         ("pubsub:///shop?lease_s=601", "from 1 to 600"),
-        ("pubsub:///shop?wait_s=nan", "wait_s is a number"),
+        ("pubsub:///shop?wait_s=nan", "wait_s must be a number"),
         ("pubsub:///shop?emulator=true", "emulator's host"),
         ("pubsub://host/shop?emulator=yes", "true or false"),
         ("pubsub:///shop?token=secret", "unknown option 'token'"),
@@ -126,7 +126,7 @@ def test_names_that_pub_sub_forbids_do_not_collide(broker, topic_prefix):
     broker.forget(name)
     assert broker.queues.state(name, name) is None
     broker.delete_topic(name)
-    with pytest.raises(ConfigError, match="is no subscription"):
+    with pytest.raises(ConfigError, match="is not a valid subscription name"):
         broker.topic("queue:a/b")
 
 

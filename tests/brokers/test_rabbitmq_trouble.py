@@ -105,8 +105,8 @@ def test_a_server_that_neither_accepts_nor_refuses(node: Node, broker: Broker, t
                 request()
             return str(refused.value)
 
-        until(lambda: "takes no messages now" in refusal(lambda: records.append(batch, 0.1)))
-        until(lambda: "takes no messages now" in refusal(lambda: relays.ping(1.0)))
+        until(lambda: "is blocking publishers" in refusal(lambda: records.append(batch, 0.1)))
+        until(lambda: "is blocking publishers" in refusal(lambda: relays.ping(1.0)))
         reader = CollectingTestConsumer(broker, f"{topic_prefix}stock", topic)
         reader.read(10)
         reader.ack()

@@ -68,7 +68,7 @@ def requests(broker: ServiceBusBroker, path: str) -> Counter[str]:
         ("a:secret@127.0.0.1?tls=no", "true or false"),
         ("a:secret@127.0.0.1:1", "tls=false"),
         ("127.0.0.1:1?tls=false", "for emulators"),
-        ("a:secret;b@127.0.0.1", "no ';'"),
+        ("a:secret;b@127.0.0.1", "must not contain ';'"),
     ],
 )
 def test_a_wrong_url_is_refused_without_its_key(rest: str, said: str) -> None:

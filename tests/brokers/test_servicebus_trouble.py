@@ -132,7 +132,7 @@ def test_a_subscription_that_is_made_anew_during_an_outage_is_noticed(
         broker.queues.create(GROUP, topic)
         publish(broker, events(topic, 1, 2))
         proxies.restore("broker")
-        with pytest.raises(QueueLost, match="made anew"):
+        with pytest.raises(QueueLost, match="deleted and created again"):
             until(lambda: reader.take(1), "the reader is back")
         reader.close(30)
     with closing(Taker(far, GROUP, topic)) as taker:

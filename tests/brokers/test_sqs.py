@@ -126,7 +126,7 @@ def set_attributes(broker: Any, place: ConsumerQueueId, **attributes: str) -> No
 @pytest.mark.parametrize(
     ("rest", "said"),
     [
-        ("?regoin=eu-west-1", "'regoin' is no option"),
+        ("?regoin=eu-west-1", "'regoin' is not a valid option"),
         ("?account=12", "twelve digits"),
         ("?tls=no", "true or false"),
         ("?wait_s=21", "at most 20"),
@@ -216,7 +216,7 @@ def test_the_size_counts_attributes_and_base64() -> None:
     room = BYTES_MAX - encode(Outgoing("t", b"k", b"x", ENVELOPE)).size + 1
     assert encode(Outgoing("t", b"k", b"x" * room, ENVELOPE)).size == BYTES_MAX
     for body in (b"x" * (room + 1), b"\xff" * 200_000):
-        with pytest.raises(PublishError, match="SNS takes 262144"):
+        with pytest.raises(PublishError, match="SNS allows at most 262144"):
             encode(Outgoing("t", b"k", body, ENVELOPE))
 
 
@@ -552,7 +552,7 @@ def test_a_refusal_answers_a_ping_unless_the_credentials_are_wrong(prepared: Any
     wire.refuse("GetQueueUrl", "AccessDenied")
     wire.refuse("GetQueueUrl", "InvalidClientTokenId")
     prepared.ping(1)
-    with pytest.raises(PublishError, match="refuses the credentials"):
+    with pytest.raises(PublishError, match="rejects the credentials"):
         prepared.ping(1)
 
 

@@ -99,7 +99,7 @@ def test_waiting_for_a_call_of_the_open_transaction_raises(on_redis):
             results.append(chord([note.si("e"), note.si("f")], total.s("sum"))())
             results += [AsyncResult(results[0].id), ResultSet(results[:1]), note.delay("x" * 1_000_000)]
             for result in results:
-                with pytest.raises(EffectNotAllowed, match="would never come"):
+                with pytest.raises(EffectNotAllowed, match="would never arrive"):
                     result.get()
             with pytest.raises(TimeoutError):
                 earlier.get(timeout=0.01)

@@ -548,7 +548,7 @@ def leave_to_debezium(shop, key):
 @pytest.mark.parametrize(("key", "typed"), [(b"7", "7"), (None, "e1")], ids=["by its key", "by its id"])
 def test_an_event_that_waits_for_debezium_is_unhandled(shop, key, typed):
     leave_to_debezium(shop, key)
-    assert "Debezium has it" in shop.erase(typed, "--unhandled", status=1)["unhandled"][0]["stuck"]
+    assert "Debezium may be sending it" in shop.erase(typed, "--unhandled", status=1)["unhandled"][0]["stuck"]
     assert shop.erase("e1" if key else "7")["erased"]
 
 
@@ -609,6 +609,6 @@ def test_a_broker_that_is_away_leaves_the_erasure_in_doubt(shop, monkeypatch):
     done = shop.erase(KEY, status=1)
     assert (done["erased"], records_of(done)["lasts"], shop.tables_with(SECRET)) == (
         False,
-        "unknown: the broker cannot be asked",
+        "unknown: the broker cannot be queried",
         set(),
     )

@@ -32,7 +32,7 @@ def test_a_detached_redrive_tells_what_its_job_will_refuse(bothends, shelf):
     assert "2 dead letters of inventory.stock: 0 ready, 2 cannot be redriven" in bothends(
         *REDRIVE, "--detach", "--yes", status=1
     )
-    assert "whether 'charge' happened is unknown" in bothends.err
+    assert "it is unknown whether the call 'charge' took effect" in bothends.err
     assert "is a conflict" in bothends.err
 
 

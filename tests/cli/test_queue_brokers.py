@@ -181,7 +181,7 @@ def test_commands_that_need_positions_say_that_there_are_none(bothends, broker):
 @pytest.mark.parametrize(
     ("settings", "said"),
     [
-        ({"ordered": False}, "keep no order"),
+        ({"ordered": False}, "do not preserve order"),
         ({"deliveries_max": 10}, "after 10 deliveries"),
         ({"broken": "it is not subscribed; subscribe it"}, "not subscribed"),
     ],

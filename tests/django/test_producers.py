@@ -99,8 +99,9 @@ def test_wrong_settings_name_the_next_act(tmp_path):
         from bothends.errors import ConfigError
 
         for given, said in [
-            (None, "name no service"), ({"SERVICE": "a", "BROKERS": ""}, "no key 'BROKERS'"), ({"SERVICE": 1}, "give a str"),
-            ({"SERVICE": "a", "DATABASE": "postgresql://a:secret@b"}, "no alias"),
+            (None, "do not name a service"), ({"SERVICE": "a", "BROKERS": ""}, "no key 'BROKERS'"),
+            ({"SERVICE": 1}, "give a str"),
+            ({"SERVICE": "a", "DATABASE": "postgresql://a:secret@b"}, "not an alias"),
             ({"SERVICE": "a", "OPTIONS": {"database": ""}}, "no key 'database'"),
         ]:
             with override_settings(BOTHENDS=given), pytest.raises(ConfigError, match=said):

@@ -41,4 +41,4 @@ def test_health_names_the_task_and_the_remedy(tmp_path, pg_database):
         said = " ".join(project.manage("bothends", "health").split())
     assert "most often the task shop.tasks.index" in said
     assert "'atomic': False" in said
-    assert project.log().count("its transaction has lost a deadlock") == 10
+    assert project.log().count("its transaction was aborted by a deadlock") == 10

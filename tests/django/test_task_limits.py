@@ -45,4 +45,4 @@ def test_a_task_is_limited_by_an_argument_that_it_must_have(tmp_path):
         project.manage("test", "shop")
         project.settings('limited["limit"] = Limit("tenant", rate="1/h", by="org")')
         said = project.manage("check")
-        assert "by='org', which is no parameter of shop.tasks.note" in said
+        assert "by='org', which is not a parameter of shop.tasks.note" in said

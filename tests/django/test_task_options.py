@@ -199,7 +199,7 @@ def test_the_most_specific_options_count_and_a_name_that_leads_nowhere_is_report
     warnings = [line for line in on_sqlite.manage("check").splitlines() if "bothends.W004" in line]
     expected = [
         "shop.models.Gone', which cannot",
-        "'shop.tasks', which is no task",
+        "'shop.tasks', which is not a task",
         "nte', which cannot",
         "go by the name",
         "shopping",

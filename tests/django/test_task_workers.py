@@ -120,11 +120,11 @@ def test_the_tasks_that_a_worker_knows_do_not_depend_on_those_it_has_run(worked)
 
 def test_a_task_runs_whoever_has_imported_its_module_and_a_message_imports_none(worked):
     assert {"included", "late"} <= set(effects(worked))
-    assert [error.split("'")[1] for error in errors(worked) if "knows no task" in error] == ["shop.unused.unused"]
+    assert [error.split("'")[1] for error in errors(worked) if "cannot find the task" in error] == ["shop.unused.unused"]
 
 
 def test_the_dead_letter_of_a_task_whose_module_is_not_loaded_names_cause_and_remedy(worked):
-    [error] = [error for error in errors(worked) if "knows no task" in error]
+    [error] = [error for error in errors(worked) if "cannot find the task" in error]
     assert "an import inside a function" in error
     assert "at the top of its app's tasks.py" in error
 

@@ -174,7 +174,7 @@ def test_what_it_cannot_do_is_refused(on_sqlite):
 
 
 REFUSED = {
-    "note.get_result('1')": "NotImplementedError: TASKS['default'] stores no calls; add 'results': True",
+    "note.get_result('1')": "NotImplementedError: TASKS['default'] does not store task results; add 'results': True",
     "note.get_backend().cancel('1')": "NotImplementedError",
     "note.using(queue_name='other')": "Queue 'other' is not valid",
     "note.enqueue(object())": "TypeError: Unsupported type",
@@ -197,9 +197,9 @@ REFUSED = {
     "declare(OPTIONS={'unique': True})": "add 'results': True",
     "declare(OPTIONS={'results': True, 'results_keep': 7})": "must be of type timedelta",
     "declare(OPTIONS={'ignore': KeyError})": "must be of type list",
-    "declare(OPTIONS={'ignore': [int]})": "no class of exceptions",
-    "declare(OPTIONS={'tasks': {'shop*': {}}})": "'shop*' in 'tasks' is no name",
-    "declare(OPTIONS={'tasks': {'shop.*': 3}})": "are no dict",
+    "declare(OPTIONS={'ignore': [int]})": "not an exception class",
+    "declare(OPTIONS={'tasks': {'shop*': {}}})": "'shop*' in 'tasks' is not a valid task name",
+    "declare(OPTIONS={'tasks': {'shop.*': 3}})": "are not a dict",
     "declare(OPTIONS={'tasks': {'shop.*': {'concurrency': 1}}})": "the task 'shop.*' has the unknown option 'concurrency'",
     "declare(OPTIONS={'tasks': {'shop.*': {'timeout_s': float('nan')}}})": "timeout_s up to 86400",
 }

@@ -109,7 +109,7 @@ def test_only_a_confirmed_flush_takes_events_from_a_real_database(project):
             inbox.add("hooks", id="1")
         for chosen in (None, f"{PurePath(connection.settings_dict['NAME']).stem}.test"):
             connection.settings_dict["TEST"]["NAME"] = chosen
-            with TestCase().assertRaisesRegex(ConfigError, "not a database for tests"), Harness() as h:
+            with TestCase().assertRaisesRegex(ConfigError, "not a test database"), Harness() as h:
                 h.settle()
         emit_post_migrate_signal(0, False, "default")
         with mock.patch("builtins.input", return_value="no"):

@@ -32,7 +32,7 @@ execute_from_command_line(["manage.py", "bothends", "status"])
 CASES = {
     "no database": ("DATABASES = {}", "use one on PostgreSQL or SQLite"),
     "sqlite in memory": ("DATABASES = {'default': {'ENGINE': 'django.db.backends.sqlite3', 'NAME': ':memory:'}}", "E001"),
-    "no setting": ("del BOTHENDS", "name no service"),
+    "no setting": ("del BOTHENDS", "do not name a service"),
     "no secret": ("import os; os.environ['BOTHENDS_BROKER_URL_FILE'] = 'absent'", "BOTHENDS_BROKER_URL_FILE"),
 }
 

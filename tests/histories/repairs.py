@@ -12,7 +12,7 @@ from tests.histories.ledger import effects_of
 _ROUNDS_MAX = 6
 _TRIES_MAX = 3
 _PRINTED = re.compile(r"`bothends ((?:outbox resend|consumers (?:resume|reset|forget)|topics (?:create|recover))[^`]*)`")
-_NAMED_IN_AN_ERROR = re.compile(r"Go on with: bothends (consumers reset CONSUMER --topic \S+ --partition \d+ --to \d+)")
+_NAMED_IN_AN_ERROR = re.compile(r"To continue, run: bothends (consumers reset CONSUMER --topic \S+ --partition \d+ --to \d+)")
 
 
 def repair(world):

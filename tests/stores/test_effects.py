@@ -372,7 +372,7 @@ def test_a_zombies_failure_does_not_touch_a_later_run(store: Store, connection: 
 def test_the_same_name_twice_in_one_run(store: Store, connection: Connection, message: str) -> None:
     one = effects(store, message)
     once(one, connection, Gateway())
-    with pytest.raises(EffectNotAllowed, match="twice in one run"):
+    with pytest.raises(EffectNotAllowed, match="twice in one attempt"):
         once(one, connection, Gateway())
 
 
@@ -385,7 +385,7 @@ def test_names_and_keys_have_limits(store: Store, connection: Connection, messag
 
 
 def test_a_result_that_is_too_large_is_unknown_not_lost(store: Store, connection: Connection, message: str) -> None:
-    with pytest.raises(EffectNotAllowed, match="store less"):
+    with pytest.raises(EffectNotAllowed, match="return a smaller result"):
         once(effects(store, message), connection, lambda key: Receipt("x" * 1_000_000))
     assert state(store, connection, message) == "unknown"
 

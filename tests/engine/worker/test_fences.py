@@ -100,7 +100,7 @@ def test_a_late_failure_counts_and_nothing_else_is_parked(desk: Desk, broker: Br
 def test_without_an_inbox_the_run_is_discarded_and_logged(desk: Desk, broker: Broker, caplog: pytest.LogCaptureFixture) -> None:
     assert (run_and_lose(desk, broker, inbox=False), desk.effects()) == (["1", "2"], [])
     assert discarded(caplog) == [
-        ("WARNING", ["1", "2"], "its partition was taken away, and a message of its transaction has no inbox row")
+        ("WARNING", ["1", "2"], "its partition was revoked, and a message of its transaction has no inbox row")
     ]
 
 
@@ -148,8 +148,8 @@ def test_some_runs_end_with_their_partition() -> None:
     flights[1].note_topics_recreated({"t"})
     flights[2].note_server(works[2], "second server")
     assert [flight.reason_not_to_commit(work) for flight, work in zip(flights, works, strict=True)] == [
-        "its partition was taken away, and a message of its transaction has no inbox row",
-        "its topic was deleted and made anew",
+        "its partition was revoked, and a message of its transaction has no inbox row",
+        "its topic was deleted and created again",
         "the database has failed over or was restarted",
         None,
     ]
@@ -185,7 +185,7 @@ def test_a_late_run_does_not_commit_once_another_reader_has_found_the_topic_made
     desk.run(desk.store.inbox.reads(desk.config.number, "broker", {TOPIC: "new"}))
     desk.connection.commit()
     with closing(desk.runner(permit=(permit := Late()))) as runner:
-        with pytest.raises(Released, match="made anew"):
+        with pytest.raises(Released, match="created again"):
             desk.deliver(replace(desk.record("1"), log="old"), runner=runner)
         permit.is_owner = True
         assert desk.deliver(replace(desk.record("2"), log="new"), runner=runner) == ["processed"]
@@ -204,7 +204,7 @@ def test_runs_that_a_neighbour_takes_with_it_are_logged(desk: Desk, broker: Brok
     publish(broker, desk, [("1", "a"), ("2", "b")])
     with working(desk, broker, transaction_s=math.inf):
         until(lambda: lag(desk, broker) == 0)
-    assert discarded(caplog) == [("INFO", ["1", "2"], "a handler of its transaction has failed")]
+    assert discarded(caplog) == [("INFO", ["1", "2"], "a handler in the same transaction has failed")]
 
 
 @only_postgresql
@@ -225,7 +225,7 @@ def test_a_run_that_loses_its_connection_is_no_outage(
     with working(desk, broker):
         until(lambda: lag(desk, broker) == 0)
     assert (desk.attempts(), "outage_began" in caplog.text) == ([("1", 1)], False)
-    assert discarded(caplog) == [("WARNING", "1", "its connection was lost, or the database cannot work")]
+    assert discarded(caplog) == [("WARNING", "1", "its connection was lost, or the database is unavailable")]
 
 
 @only_sqlite
@@ -252,5 +252,5 @@ def test_at_a_stop_a_run_has_the_whole_timeout_and_its_partition_only_if_it_need
     run.stop()
     until(lambda: had_partition)
     assert had_partition == [not inbox]
-    late = [("WARNING", "1", "the process stops, and stop_timeout_s is over")]
+    late = [("WARNING", "1", "the process is stopping, and stop_timeout_s has elapsed")]
     assert (desk.effects(), discarded(caplog)) == ((["1"], []) if takes_s < 20 else ([], late))

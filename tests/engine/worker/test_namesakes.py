@@ -94,7 +94,7 @@ def test_of_two_dead_copies_of_the_other_only_one_runs(desk, release, first_has_
         release(inbox=False, third=Permanent("no"))
         assert desk.deliver(desk.record("1", "third")) == ["dead"]
     ran = release(inbox=True)
-    with pytest.raises(OperatorCommandRefused, match="is a copy of dead letter"):
+    with pytest.raises(OperatorCommandRefused, match="is a duplicate of dead letter"):
         redriving(1)
     if first_has_run:
         redriving(2)
@@ -136,7 +136,7 @@ def test_of_two_dead_contents_neither_is_closed_as_done_without_a_run(desk, rele
         redriving(1)
     redriving(0)
     desk.retry_keys()
-    with pytest.raises(OperatorCommandRefused, match="was processed with other content"):
+    with pytest.raises(OperatorCommandRefused, match="was processed with different content"):
         redriving(1)
     assert ran == ["original"]
 

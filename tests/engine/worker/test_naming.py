@@ -64,7 +64,8 @@ def test_another_prefix_is_refused_and_what_the_refusal_recommends_works(
     assert run_until_settled(desk, broker, "1", prefix=before) == ["1"]
     with pytest.raises(ConfigError) as refused:
         run_until_settled(desk, broker, prefix=after)
-    assert f"consumer {after}{name} has never run on this database, which knows it as {before}{name}:" in str(refused.value)
+    expected = f"consumer {after}{name} has never run on this database, where it is registered as {before}{name}:"
+    assert expected in str(refused.value)
     assert f"group_prefix was changed from '{before}' to '{after}'" in str(refused.value)
     assert f"back to '{before}', or give consumer('stock', ...) aliases=['{before}{name}']" in str(refused.value)
     assert run_until_settled(desk, broker, "2", prefix=before) == ["1", "2"]  # set back

@@ -215,7 +215,9 @@ def test_a_message_of_a_type_without_handler_is_a_dead_letter(desk: Desk, broker
         until(lambda: desk.effects() == ids([2]) and bool(desk.rows("id", "dead_letters")))
     [(id, reason, error)] = desk.rows("message_id, reason, error", "dead_letters")
     assert (id, reason) == ("m1", "no_handler")
-    assert f"no handler for the type {queue!r}, only for order.placed; its type is its property type" in error
+    assert (
+        f"no handler for the type {queue!r}, only for order.placed; the type is read from the message's type property" in error
+    )
 
 
 @pytest.mark.parametrize("kind", ["classic"], indirect=True)
@@ -385,7 +387,7 @@ def test_operators_see_a_queue_and_cannot_move_in_it(broker: Broker, channel: An
         ({"topic": "queue:mails", "ordered": False, "at_most_once": True}, "no positions"),
         ({"topic": "queue:mails", "ordered": False, "start": datetime(2026, 1, 1, tzinfo=UTC)}, "no positions"),
         ({"topic": "queue:mails", "ordered": False, "format": ForeignJson(id=ForeignJson.POSITION, type="t")}, "BODY_HASH"),
-        ({"topic": "queue:mails", "ordered": False, "format": ForeignJson(id="id", key="no", type="t")}, "no key="),
+        ({"topic": "queue:mails", "ordered": False, "format": ForeignJson(id="id", key="no", type="t")}, "remove key="),
     ],
 )
 def test_a_declaration_that_a_queue_cannot_keep_names_the_way_out(options: dict[str, Any], way_out: str) -> None:
@@ -399,7 +401,7 @@ def test_a_declaration_that_a_queue_cannot_keep_names_the_way_out(options: dict[
 def test_an_ordered_consumer_is_refused_before_it_takes_a_message(desk: Desk, broker: Broker, channel: Any, queue: str) -> None:
     desk.declare(lambda event, ctx: desk.note(ctx), topic=f"queue:{queue}")
     send(channel, queue, [1])
-    with pytest.raises(ConfigError, match="say ordered=False"):
+    with pytest.raises(ConfigError, match="set ordered=False"):
         Worker(desk.consumer, desk.store, broker, features=wiring).run(threading.Event(), threading.Event())
     until(lambda: left_in(channel, queue) == 1)
     assert desk.effects() == []

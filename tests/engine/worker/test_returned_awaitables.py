@@ -160,7 +160,7 @@ def test_asynchronous_middleware_around_a_plain_handler_is_an_error_that_says_so
     desk.service.middleware = (lambda event, ctx, call_next: returned(event, ctx, call_next),)
     desk.declare(lambda event, ctx: desk.note(ctx))
     assert desk.deliver(desk.record("1", "a")) == ["parked"]
-    assert "gives a coroutine, but the handlers that it surrounds do not" in desk.rows("error", "parked")[0][0]
+    assert "returns a coroutine, but the handlers that it wraps are synchronous" in desk.rows("error", "parked")[0][0]
     assert desk.effects() == []
 
 

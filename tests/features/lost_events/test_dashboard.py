@@ -184,9 +184,9 @@ def test_a_wrong_value_is_named_and_the_form_keeps_it(ends, dashboard):
     for wrong, code, said in (
         ({"service": ""}, 400, "several services"),
         ({"all_consumers": "1"}, 400, "or for all"),
-        ({"since": "yesterday"}, 400, "is no time"),
+        ({"since": "yesterday"}, 400, "is not a valid time"),
         ({"manifests": "1"}, 400, "numbers its own"),
-        ({"consumers": "count"}, 400, "full name"),
+        ({"consumers": "count"}, 400, "full consumer name"),
         ({"event_ids": "a\x1b"}, 400, "control character"),
         ({"keys": "base64:!"}, 400, "not base64"),
         ({"event_ids": "a1 "}, 404, "kept event matches"),

@@ -235,4 +235,4 @@ def test_without_the_option_no_topic_is_needed_and_nothing_is_kept(ends):
     assert ends.sql("select count(*) from {s}.kept", 0) == [(0,)]
     assert [record.topic for record in ends.sent] == [ends.topic]
     assert "verif" not in ends("status")
-    assert "no manifests come" in ends.json("status")["consumers"][0]["not_verified"][0]
+    assert "no manifests (lists of published events) arrive" in ends.json("status")["consumers"][0]["not_verified"][0]

@@ -140,7 +140,7 @@ def test_odd_rows_of_an_earlier_release_are_shown_compared_and_dismissed(ends):
     ends(
         "outbox", "resend", "--topic", ends.topic, *shlex.split(verified(ends, "past")["repair"])[7:], "--dry-run", status=None
     )
-    assert "names no manifests" not in ends.err
+    assert "is not a valid list of manifests" not in ends.err
     ends.start("stock")
     until(lambda: not ends.sql("select 1 from {s}.manifests where missing = false"))
     assert ends.json("missing", "dismiss", ends.name, "--yes")["events"] == 1

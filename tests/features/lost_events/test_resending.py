@@ -164,7 +164,7 @@ def test_a_neighbour_without_an_inbox_drops_copies_for_others_and_runs_none_of_i
     settled(ends)
     assert (sorted(ends.effects()), ends.effects("mail"), ends.dead()) == (["a1", "b1"], ["a1"], [])
     ends.resend("--all-consumers", "--id", "b1")
-    assert "stock.mail makes a dead letter of each copy that it cannot recognise" in ends.err
+    assert "stock.mail turns each resent event that it cannot recognise into a dead letter" in ends.err
     assert until(ends.dead) == [("b1", "maybe_handled")]
     ends("dead", "redrive", "1", "--service", "stock", "--yes")
     until(lambda: ends.effects("mail") == ["a1", "b1"])
@@ -293,17 +293,17 @@ def test_events_are_chosen_by_topic_time_key_and_id_and_a_dry_run_sends_none(end
     ("arguments", "said"),
     [
         (["--for", "stock.count", "--all-consumers"], "either for named consumers or for all"),
-        (["--for", "count"], "is no consumer's full name"),
-        (["--since", "2026-03-01 12:00"], "is no time"),
-        (["--since", "nan"], "is no time"),
+        (["--for", "count"], "is not a full consumer name"),
+        (["--since", "2026-03-01 12:00"], "is not a valid time"),
+        (["--since", "nan"], "is not a valid time"),
         (["--manifests", "5"], "give --topic"),
-        (["--topic", "t", "--manifests", "7-5"], "names no manifests"),
+        (["--topic", "t", "--manifests", "7-5"], "is not a valid list of manifests"),
         (["--rate", "0"], "cannot have the rate"),
         (["--rate", "nan"], "cannot have the rate"),
         (["--source", "elsewhere"], "run this command in the application that publishes"),
         (["--service", "stock"], "has kept no published events"),
-        (["--id", "typo"], "none is kept"),
-        (["--id", "\udcff"], "is no UTF-8"),
+        (["--id", "typo"], "no events are kept"),
+        (["--id", "\udcff"], "is not valid UTF-8"),
     ],
 )
 def test_a_wrong_request_is_refused_with_its_reason(ends, arguments, said):

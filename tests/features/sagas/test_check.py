@@ -29,16 +29,16 @@ MISTAKES = {
     "no reply": ({"failed": lambda e, s: None if "no_reply" in repr(e) else s.abort()}, "SAGA_NEVER_ENDS", "does not reply"),
     "undo by hand": ({"cancelled": lambda e, s: s.abort(Free("a"))}, "SAGA_UNDO", "sent by a handler"),
     "same undo": ({"samples": [Wanted("t", "aa"), Cancelled("t")]}, "SAGA_UNDO", "the same part.free"),
-    "endless": ({"booked": lambda e, s: s.send(Book("a"), undo=None)}, "SAGA_NEVER_ENDS", "for ever"),
+    "endless": ({"booked": lambda e, s: s.send(Book("a"), undo=None)}, "SAGA_NEVER_ENDS", "forever"),
     "impure": ({"failed": lambda e, s: s.abort(Ended(s.key, str(next(COUNTER))))}, "SAGA_IMPURE", "two runs differ"),
-    "no field": ({"cancelled": lambda e, s: setattr(s.state, "cents", 5)}, "SAGA_IMPURE", "cents is no field"),
+    "no field": ({"cancelled": lambda e, s: setattr(s.state, "cents", 5)}, "SAGA_IMPURE", "cents is not a field"),
     "no await": ({"cancelled": lambda e, s: abort_later(s) and None}, "SAGA_RAISES", "abort_later"),
     "overtaken": (
         {"booked": lambda e, s: s.expect(Cancelled, within=HOUR), "cancelled": lambda e, s: None},
         "SAGA_NEVER_ENDS",
-        "expects trip.cancelled, which has come before",
+        "expects trip.cancelled, which has already arrived",
     ),
-    "never finishes": ({"booked": lambda e, s: s.abort()}, "SAGA_NEVER_ENDS", "each one aborts"),
+    "never finishes": ({"booked": lambda e, s: s.abort()}, "SAGA_NEVER_ENDS", "every order aborts"),
 }
 
 
@@ -125,7 +125,7 @@ def test_a_private_attribute_is_a_finding_only_if_a_handler_sets_it():
     report = explore_saga(declare(state=State, cancelled=lambda e, s: s.abort(Ended(s.key, s.state.domain)))[1])
     assert report, str(report)
     report = explore_saga(declare(state=State, cancelled=lambda e, s: setattr(s.state, "_cents", 5))[1])
-    assert "_cents is no field" in str(report)
+    assert "_cents is not a field" in str(report)
 
 
 def test_values_that_the_state_derives_are_neither_computed_nor_blamed():
@@ -165,7 +165,7 @@ def test_a_change_inside_an_attribute_that_is_no_field_is_a_finding(is_replaced)
             s.state = s.state.model_copy()
 
     report = str(explore_saga(declare(state=State, cancelled=cancelled)[1]))
-    assert ("_seen is no field" in report, "_always_new" in report) == (True, False)
+    assert ("_seen is not a field" in report, "_always_new" in report) == (True, False)
 
 
 def test_derived_objects_that_cannot_be_compared_are_no_finding():

@@ -36,7 +36,7 @@ def test_a_failed_undo_and_an_unknown_outcome_are_reported_until_they_are_resolv
     world.settle()
     world.answer(Free("a"), FailureReply("permanent", ""))
     assert (world.ended, troubles(bothends)) == (["AbortRequested"], {"t": "undo_failed"})
-    assert "in 1 instance an undo has failed" in bothends("health", status=1)
+    assert "in 1 instance a compensation has failed" in bothends("health", status=1)
     assert 'sagas_stuck{consumer="travel.trips"} 1' in bothends("metrics")
     shown = bothends("sagas", "show", "trips", "t")
     assert ("undo:part.book#1" in shown, "ann@" in shown) == (True, False)

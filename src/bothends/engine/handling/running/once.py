@@ -292,7 +292,7 @@ def _build_unknown_outcome_error(name: str, key: str, error: str | None = None) 
         )
     ending = f". The call ended with {quoted}" if quoted else ""
     return OutcomeUnknown(
-        f"it is unknown whether the call {name!r} (key {key}) took effect: find out, then run `bothends dead redrive ID "
+        f"it is unknown whether {name!r} (key {key}) took effect: find out, then run `bothends dead redrive ID "
         f"--effect {shlex.quote(name)}=repeat|not-done|done:JSON`" + ending
     )
 
