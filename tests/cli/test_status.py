@@ -95,3 +95,35 @@ def test_a_message_that_is_exclusive_for_its_whole_run_is_named(bothends: Cli, s
     [found] = bothends.json("status")["consumers"][0]["exclusive"]
     assert (found["source"], found["id"], found["worker"]) == ("shop", "whole", "whole")
     assert "inventory.stock runs message 'whole' exclusively" in bothends("status")
+
+
+def test_a_waiting_backlog_is_shown_in_the_first_row_of_the_table(bothends: Cli, shelf: Shelf) -> None:
+    bothends("topics", "create")
+    names = [f"inventory.c{n:02}" for n in range(29)] + ["inventory.stock"]
+    for name in names:
+        shelf.consumer(name)
+
+    def rows() -> list[list[str]]:
+        return [line.split("\t") for line in bothends("status").splitlines() if "\t" in line]
+
+    header, *quiet = rows()
+    assert [(row[0], row[header.index("drained")]) for row in quiet] == [(name, "drained") for name in names]
+
+    for n in range(3):
+        shelf.parked(f"m{n}", consumer="inventory.c17")
+    shelf.sql("update {s}.parked set reason = 'waiting'")
+    same_header, first, *others = rows()
+    assert (first[0], first[header.index("drained")]) == ("inventory.c17", "no: 3 waiting")
+    assert (same_header, others) == (header, quiet[:17] + quiet[18:])
+    assert [consumer["consumer"] for consumer in bothends.json("status")["consumers"]] == names
+
+
+@pytest.mark.parametrize(("lag", "drain_s"), [(50, 5.0), (50, None), (None, None)])
+def test_a_waiting_backlog_is_shown_whatever_the_lag(
+    bothends: Cli, shelf: Shelf, monkeypatch: pytest.MonkeyPatch, lag: int | None, drain_s: float | None
+) -> None:
+    """The estimate covers only the lag, so it must not promise that this consumer will be drained in five seconds."""
+    monkeypatch.setattr("bothends.admin.lag.add_from_broker", lambda consumer, *_: consumer.update(lag=lag, drain_s=drain_s))
+    shelf.parked("m1")
+    shelf.sql("update {s}.parked set reason = 'waiting'")
+    assert "\tno: 1 waiting\t" in bothends("status")

@@ -63,7 +63,7 @@ class AlertWebhookSender:
 
     def add(self, alert: dict[str, Any]) -> None:
         if len(self.waiting) >= WAITING_MAX:
-            _log.error("alert_dropped", id=self.waiting.popleft()["id"], host=self._host, why="too many wait")
+            _log.error("alert_dropped", id=self.waiting.popleft()["id"], host=self._host, why="too many alerts are waiting")
         self.waiting.append(alert)
 
     def send(self, stopped: Callable[[float], bool]) -> None:
@@ -77,7 +77,11 @@ class AlertWebhookSender:
                     break
             else:
                 _log.error(
-                    "alert_not_sent", host=self._host, why=failure, waiting=len(self.waiting), effect="it is tried again"
+                    "alert_not_sent",
+                    host=self._host,
+                    why=failure,
+                    waiting=len(self.waiting),
+                    effect="the alert will be sent again",
                 )
                 return
 
@@ -217,7 +221,7 @@ class AlertMonitor:
 def _outbox_alerts(outbox: OutboxStatus, settings: Settings) -> Iterator[_HealthFindingAlert]:
     behind = outbox["relays"] and outbox["in_log_bytes"] is None and (outbox["oldest_age_s"] or 0) > _BACKLOG_S
     if behind and (what := _describe_slow_backlog(outbox["waiting"], outbox["drain_s"], settings)):
-        fix = "start more relays, or see why the broker is slow"
+        fix = "start more relays, or find out why the broker is slow"
         finding = HealthFinding(f"outbox {outbox['name']}", what, fix, "slow_drain", outbox["oldest_age_s"])
         yield _HealthFindingAlert(finding, settings.alert_after_s)
 
@@ -228,7 +232,7 @@ def _consumer_alerts(consumer: ConsumerStatus, settings: Settings) -> Iterator[_
     for cause in consumer["causes"]:
         if not cause["on_hold"]:
             task = "" if cause["name"] == cause["type"] else f" in {cause['name']}"
-            what = f"{amount(cause['count'], 'dead letter')} of a new cause{task}: {cause['error'][:200] or cause['reason']}"
+            what = f"{amount(cause['count'], 'dead letter')} with a new cause{task}: {cause['error'][:200] or cause['reason']}"
             fix = f"`bothends dead list --consumer {name} --fingerprint {cause['fingerprint']}`"
             finding = HealthFinding(name, what, fix, "new_cause", cause["oldest_age_s"], *contacts)
             yield _HealthFindingAlert(finding, 0, cause["fingerprint"])
@@ -237,7 +241,7 @@ def _consumer_alerts(consumer: ConsumerStatus, settings: Settings) -> Iterator[_
         # If no rate is known, a single long handler may be running. So the alert fires only after ``alert_drain_s`` itself has
         # passed.
         after_s = settings.alert_drain_s if consumer["drain_s"] is None else settings.alert_after_s
-        fix = "start more workers, or see why the handlers are slow"
+        fix = "start more workers, or find out why the handlers are slow"
         yield _HealthFindingAlert(HealthFinding(name, what, fix, "slow_drain", None, *contacts), after_s)
 
 
@@ -265,5 +269,5 @@ def _describe_slow_backlog(waiting: int | None, drain_s: float | None, settings:
     """Describes a backlog that does not shrink, or needs longer than ``alert_drain_s`` to drain. Returns "" for any other."""
     if not waiting or (drain_s is not None and drain_s <= settings.alert_drain_s):
         return ""
-    takes = "does not shrink" if drain_s is None else f"takes {math.ceil(drain_s / 60)} min at this rate"
+    takes = "is not shrinking" if drain_s is None else f"takes {math.ceil(drain_s / 60)} min to drain at the current rate"
     return f"a backlog of {amount(waiting, 'event')} {takes}"

@@ -135,15 +135,15 @@ def hold(admin: AdminSteps, consumer: str, fingerprint: str, until: datetime, ac
     Raises ConfigError without a note or an end within a year, and OperatorTargetNotFound if the cause has no open dead letter.
     """
     if not actor.reason.strip():
-        raise ConfigError("a hold needs a note; give the reason why these dead letters can wait")
+        raise ConfigError("a hold needs a note; state why these dead letters can wait")
     now_s = yield from cause_rows.unix_now(admin)
     if not 0 < until.timestamp() - now_s <= _HOLD_DAYS_MAX * 86_400:
-        raise ConfigError(f"a hold cannot end at {until:%Y-%m-%d %H:%M}; give a time within the next {_HOLD_DAYS_MAX} days")
+        raise ConfigError(f"a hold cannot end at {until:%Y-%m-%d %H:%M}; choose a time within the next {_HOLD_DAYS_MAX} days")
     cause = DeadLetterCauseKey((yield from consumer_row(admin, consumer)).id, fingerprint)
     if not (yield from _example(admin, cause, DeadLetterSelection())):
         raise OperatorTargetNotFound(
-            f"{consumer} has no dead letters with the fingerprint {fingerprint!r}; "
-            f"`bothends dead list --group fingerprint` shows the causes"
+            f"{consumer} has no dead letters with the fingerprint {fingerprint!r}; `bothends dead list --group fingerprint` "
+            "lists the fingerprints"
         )
     if (yield from cause_rows.save_hold(admin, cause, note=actor.reason, by=actor.by, until_s=until.timestamp())):
         detail = {"consumer": consumer, "until": _moment(until.timestamp())}

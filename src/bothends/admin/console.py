@@ -54,8 +54,8 @@ def limited(steps: Steps[T], connection: Connection, limit_s: float) -> Steps[T]
         except Exception as error:
             if time.monotonic() >= ends_at and fault_of(error) is not None:
                 raise TooSlow(
-                    f"the database did not answer within {limit_s:g} s{''.join(failure)}; select less, or see whether it is "
-                    f"overloaded or a table is locked"
+                    f"the database did not respond within {limit_s:g} s{''.join(failure)}; narrow the selection, or check "
+                    "whether the database is overloaded or a table is locked"
                 ) from error
             raise
 
@@ -170,8 +170,8 @@ class AdminSession:
                 if not shape.version and not shape.faults:
                     where = f" (schema {service.schema})" if store.dialect.has_schemas else ""
                     raise WrongTables(
-                        f"{mask(url)} has no tables of bothends{where}; "
-                        f"run `bothends schema apply --app {shlex.quote(self.app.name)}`"
+                        f"{mask(url)} has no bothends tables{where}; run `bothends schema apply --app "
+                        f"{shlex.quote(self.app.name)}`"
                     )
                 if not any_shape and (problem := shape.problem()):
                     raise WrongTables(f"{mask(url)} {problem}")
@@ -288,11 +288,11 @@ class AdminSession:
         for number, owner in sorted(owner_by_id.items()):
             if consumer is None and owner in foreign:
                 raise OperatorCommandRefused(
-                    f"dead letter {number} is of {owner}, which {self.app.name} does not declare: it belongs to another "
-                    f"application, or was removed from the code; if you mean it, add --consumer {owner}"
+                    f"dead letter {number} belongs to {owner}, which {self.app.name} does not declare: that consumer is part "
+                    f"of another application, or was removed from the code; to continue anyway, add --consumer {owner}"
                 )
             if consumer is not None and owner not in (consumer, name):
-                raise OperatorTargetNotFound(f"dead letter {number} is not of {name}; it is of {owner}: name that one")
+                raise OperatorTargetNotFound(f"dead letter {number} belongs to {owner}, not to {name}; use --consumer {owner}")
         return database, sorted(set(owner_by_id.values()))
 
     def declares(self, database: AdminDatabase, name: str) -> bool:
@@ -371,7 +371,7 @@ class AdminSession:
         matches = matches or [(consumer, full) for consumer, full in declared if name == consumer.short_name]
         if len(matches) > 1:
             names = ", ".join(full for _, full in matches)
-            raise ConfigError(f"several services have a consumer {name!r}; write which: {names}")
+            raise ConfigError(f"several services have a consumer {name!r}; use one of the full names: {names}")
         for consumer, full in matches:
             known = self.recorded(consumer.service, *self.names(consumer)) or self.loop(consumer.service, consumer.name)
             return consumer.service, full if known is None else known.name
@@ -383,7 +383,7 @@ class AdminSession:
                 return service, name
         declared_names = ", ".join(full for _, full in declared) or "none"
         raise ConfigError(
-            f"{self.app.name} has no consumer {name!r}, and none of that name has run; write one of: {declared_names}"
+            f"{self.app.name} has no consumer {name!r}, and no consumer with that name has run; use one of: {declared_names}"
         )
 
     def recorded(self, service: Service, *names: str) -> StoredConsumer | None:
@@ -433,7 +433,7 @@ class AdminSession:
 def _single_place(places: list[tuple[AdminDatabase, str | None]], what: str) -> tuple[AdminDatabase, str | None]:
     if len(places) > 1:
         names = ", ".join(database.name for database, _ in places)
-        raise ConfigError(f"{what} is ambiguous: the services have databases of their own; add --service ({names})")
+        raise ConfigError(f"{what} is ambiguous: the services use separate databases; add --service ({names})")
     return places[0]
 
 

@@ -111,29 +111,29 @@ def unhandled_work(name: str, counts: Mapping[str, int | None], owed: Mapping[Fu
     if (retries := counts.get("retries", 0)) != 0:
         return (
             f"{name} has {'an unknown number of' if retries is None else retries} unread messages in its retry topics, which "
-            f"would never be handled; start a worker of it once, which takes them over, or add --unhandled"
+            "would never be handled; start one of its workers, which takes over these messages, or add --unhandled"
         )
     if (queued := counts.get("queued", 0)) != 0:
         return (
-            f"{name} has {'an unknown number of' if queued is None else queued} messages in its queues, which would "
-            f"be deleted; let a worker of it finish them, or add --unhandled"
+            f"{name} has {'an unknown number of' if queued is None else queued} messages in its queues, which would be "
+            "deleted; let one of its workers handle them, or add --unhandled"
         )
     if lost := counts.get("missing"):
         return (
-            f"{name} is missing {amount(lost, 'event')}, which would never be handled; `bothends missing list` shows "
-            f"them: let another consumer have them, or add --unhandled"
+            f"{name} is missing {amount(lost, 'event')}, which would never be handled; `bothends missing list` lists them: "
+            "resend them for another consumer, or add --unhandled"
         )
     if counts["parked"] or counts["dead"]:
         return (
             f"{name} has {amount(counts['parked'] or 0, 'parked message')} and "
-            f"{amount(counts['dead'] or 0, 'open dead letter')}, which would never be handled. If another consumer goes on "
-            f"with its work, give that one aliases=[{name!r}]; else discard them (`bothends dead discard ID --consumer {name}`)"
-            f", or add --unhandled"
+            f"{amount(counts['dead'] or 0, 'open dead letter')}, which would never be handled. If another consumer takes over "
+            f"this work, declare that consumer with aliases=[{name!r}]; otherwise discard the messages (`bothends dead "
+            f"discard ID --consumer {name}`), or add --unhandled"
         )
     if owed:
         return (
-            f"{name} is still owed {describe_owed(owed)}, which no declared consumer would handle; {REMEDY}. If another "
-            "application handles it, or to give it up, add --unhandled"
+            f"{name} still has pending work that no declared consumer would handle: {describe_owed(owed)}; {REMEDY}. If "
+            "another application handles the work, or to abandon it, add --unhandled"
         )
     return None
 
@@ -192,8 +192,9 @@ def _of_renamed_service(console: AdminSession, name: str) -> tuple[Service, Stor
             if database.ask(is_replaced(database.store.admin, row, console.started(database, successor.name))):
                 return successor, row
         raise ConfigError(
-            f"{name} is of a service that {console.app.name} does not have, and may be another application's; if that service "
-            f"is gone for good, give --app a module that has only Service({row.service!r}), with the same database and broker"
+            f"{name} belongs to a service that is not in {console.app.name}, and may be part of another application; if that "
+            f"service was removed permanently, point --app at a module that declares only Service({row.service!r}), with the "
+            "same database and broker"
         )
     return None
 

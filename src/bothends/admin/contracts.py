@@ -43,7 +43,9 @@ def compare(app: LoadedApplication, folder: Path, compat: SchemaCompatibilityMod
         for event in _declared(service):
             classes.setdefault(_path(folder, event.type, event.version), {}).setdefault(event, service)
     if not classes:
-        raise ConfigError(f"{app.name} imports no class with @event; name their modules in Service(..., include=[...])")
+        raise ConfigError(
+            f"{app.name} does not import any @event class; list the modules with your events in Service(..., include=[...])"
+        )
     contracts = [_compared(app, path, events, compat) for path, events in classes.items()]
     gone = "no class declares this version any more: keep its class, or delete the file if no such message is left"
     contracts += [
@@ -62,7 +64,7 @@ def find_owed_versions(console: AdminSession, folder: Path) -> Iterator[Contract
     for owed in read_all(console.databases()).values() if oldest else ():
         for event, count in owed.items():
             if event.version < oldest.get(event.type, 0) and (event.type, event.version) not in sent_with_newer:
-                why = f"a handler no longer reads this version, but is still owed {describe_owed({event: count})}"
+                why = f"a handler no longer reads this version, but pending work still uses it: {describe_owed({event: count})}"
                 yield ContractFileCheckResult(_path(folder, event.type, event.version), "undeclared", breaks=[why])
 
 
@@ -108,11 +110,13 @@ def _ask(registry: ConfluentRegistryClient, contract: ContractFileCheckResult, e
     accepted, mode = registry.verdict(subject, format.kind, format.text)
     if not accepted:
         contract.breaks.append(
-            f"the registry refuses it: the subject {subject} is in mode {mode}"
+            f"the registry rejects the schema: the subject {subject} is in mode {mode}"
             + ("" if contract.breaks or mode.startswith("BACKWARD") else ", and optional fields may need BACKWARD")
         )
     elif contract.breaks:
-        contract.breaks.append(f"the registry, in mode {mode}, would accept it: it checks less than this --compat")
+        contract.breaks.append(
+            f"the registry, in mode {mode}, would accept the schema: its rules are less strict than this --compat setting"
+        )
 
 
 def _name(event: EventType) -> str:
@@ -123,7 +127,7 @@ def _read(path: Path) -> Schema:
     try:
         document = dict(json.loads(path.read_bytes()))
     except (ValueError, TypeError) as error:
-        raise ConfigError(f"{path} is no JSON object ({error}); restore it from version control") from error
+        raise ConfigError(f"{path} is not a JSON object ({error}); restore it from version control") from error
     return {word: value for word, value in document.items() if word not in ("$schema", "title")}
 
 
@@ -147,8 +151,8 @@ def _declared(service: Service) -> list[EventType]:
         events += [event for module in list(sys.modules.values()) for event in _events_in(module) if event.type in missing]
     if missing := missing - {event.type for event in events}:
         raise ConfigError(
-            f"service {service.name} does not import the class of {', '.join(sorted(missing))}; name its module in "
-            f"Service(..., include=[...])"
+            f"service {service.name} does not import the class of {', '.join(sorted(missing))}; list its module in "
+            "Service(..., include=[...])"
         )
     return [version for event in events if event.cls is not JobRun for version in chain(event, "up") + chain(event, "down")]
 

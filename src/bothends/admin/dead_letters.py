@@ -85,7 +85,7 @@ def _describe_late_request(admin: AdminSteps, letter: DeadLetter) -> Steps[str |
     """Describes the outcome of a dead-lettered request that was closed after its deadline. Returns None if the request was
     carried out, which only its stored reply shows."""
     if (result := (yield from inbox_rows.result_of(admin, letter.inbox))) is None:
-        return "it was past its deadline, and may not have been carried out; the inbox no longer tells"
+        return "the request was past its deadline, and may not have been carried out; the inbox no longer has its result"
     try:
         reply = msgspec.msgpack.decode(result, type=EncodedReply)
         has_expired = reply.type == FAILED and msgspec.json.decode(reply.body, type=FailureReply).reason == "expired"
@@ -97,12 +97,16 @@ def _describe_late_request(admin: AdminSteps, letter: DeadLetter) -> Steps[str |
 def _ended(letter: DeadLetter, changed_at: str) -> str | None:
     match letter.state:
         case "done" if letter.error == erased.ERROR:
-            return f"{changed_at}: closed, and erased since"
+            return f"{changed_at}: closed, and later erased"
         case "done":
-            how = f"the run after redrive {letter.redrives} succeeded" if letter.redrives else "it was handled without one"
+            how = (
+                f"the attempt after redrive {letter.redrives} succeeded"
+                if letter.redrives
+                else "the message was handled without a redrive"
+            )
             return f"{changed_at}: {how}"
         case "redriven":
-            return f"{changed_at}: redriven, it waits for its run"
+            return f"{changed_at}: redriven, and waiting to be handled"
         case "discarded":
             return f"{changed_at}: discarded"
     return None

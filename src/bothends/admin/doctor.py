@@ -40,8 +40,8 @@ from bothends.stores.steps import Steps
 
 Examined = dict[str, list[ConfigurationRisk]]
 _CONNECTION_LIMIT_FIXES = {
-    "role": "raise it (`alter role ... connection limit N`)",
-    "database": "raise it (`alter database ... connection limit N`)",
+    "role": "raise the limit (`alter role ... connection limit N`)",
+    "database": "raise the limit (`alter database ... connection limit N`)",
     "server": "raise max_connections, or use a pooler",
 }
 
@@ -52,8 +52,8 @@ def examine(console: AdminSession, service: str | None, outage_s: float) -> Exam
     app = console.app
     examined: Examined = {"settings": []}
     for name in unknown_variables(app.services):
-        fix = "correct its name; `bothends config` lists the settings"
-        examined["settings"].append(ConfigurationRisk("warning", "unknown-variable", f"{name} sets nothing", fix))
+        fix = "correct the variable's name; `bothends config` lists the settings"
+        examined["settings"].append(ConfigurationRisk("warning", "unknown-variable", f"{name} does not match any setting", fix))
     brokers: dict[str, Broker] = {}
     for chosen in app.chosen(service):
         settings = app.settings[chosen.name]
@@ -115,8 +115,8 @@ def risks_at(examined: Examined, where: str) -> Iterator[list[ConfigurationRisk]
             ConfigurationRisk(
                 "error",
                 "unusable",
-                f"{'denied' if denied else 'a question failed'}: {first_line}",
-                "`bothends schema sql --grants relay=ROLE` prints the rights that a role needs"
+                f"{'denied' if denied else 'a query failed'}: {first_line}",
+                "`bothends schema sql --grants relay=ROLE` prints the GRANT statements that a role needs"
                 if denied
                 else "check the server",
             )
@@ -139,8 +139,8 @@ def _database_risks(database: AdminDatabase) -> Iterator[ConfigurationRisk]:
         yield _error("schema-version", ConfigError(f"the database {problem}"))
         return
     if shape.version > shape.latest:  # a later release may have replaced indexes and triggers
-        what = f"the tables have version {shape.version}, and bothends knows {shape.latest}"
-        fix = "upgrade bothends; until then it runs on them, but cannot check them for changes"
+        what = f"the tables have version {shape.version}, but the newest version in this release of bothends is {shape.latest}"
+        fix = "upgrade bothends; until then, this release can use the tables, but cannot check them for manual changes"
         yield ConfigurationRisk("warning", "schema-version", what, fix)
         return
     changes = database.ask(schema_detection.missing(database.store.admin))
@@ -149,7 +149,7 @@ def _database_risks(database: AdminDatabase) -> Iterator[ConfigurationRisk]:
         yield ConfigurationRisk("error", "schema-drift", line, fix)
     # The counts no longer match the dead letters after a data-only restore, or after the triggers were missing for a while.
     if not changes and database.ask(cause_rows.counts_are_wrong(database.store.admin)):
-        what = "the counts of dead letters are wrong, so pages and alerts can miss some"
+        what = "the stored dead letter counts are wrong, so the dashboard and alerts can miss dead letters"
         fix = f"stop the workers, and run `{cause_rows.recount_script(database.store.admin)}`"
         yield ConfigurationRisk("error", "dead-counts", what, fix)
 
@@ -168,18 +168,18 @@ def _registry_risks(registry: ConfluentRegistryClient) -> Iterator[Configuration
 def _of_topic(broker: Broker, topic: str, outage_s: float) -> Iterator[ConfigurationRisk]:
     state = broker.topic(topic)
     if state.state == "missing":
-        what = "it does not exist"
+        what = "the topic does not exist"
         if topic.endswith(manifests.SUFFIX):
-            what += ", so outbox_keep= cannot send its manifests, and nothing is verified"
+            what += ", so the relay cannot send the manifests for outbox_keep=, and lost events are not detected"
         yield ConfigurationRisk("error", "topic", what, "run `bothends topics create`")
     elif state.state != "ok":
-        what = f"it cannot be used: {state.detail}"
-        yield ConfigurationRisk("error", "topic", what, "check its brokers and your access rights")
+        what = f"the topic cannot be used: {state.detail}"
+        yield ConfigurationRisk("error", "topic", what, "check the topic's brokers and your permissions")
     elif queue_of(topic) is None:
         keep_s = broker.window(topic).keep_s
         if keep_s is not None and keep_s < outage_s:
-            what = f"it keeps events for {keep_s / 3600:.3g} h, so a consumer that is down for longer loses them"
-            fix = f"raise its retention to {outage_s / 3600:g} h, or name the longest outage you expect with --outage"
+            what = f"the topic retains events for {keep_s / 3600:.3g} h, so a consumer that is down for longer loses them"
+            fix = f"raise its retention to {outage_s / 3600:g} h, or specify the longest outage you expect with --outage"
             yield ConfigurationRisk("warning", "retention", what, fix)
         yield from broker.risks(topic)
 
@@ -187,10 +187,12 @@ def _of_topic(broker: Broker, topic: str, outage_s: float) -> Iterator[Configura
 def _manifest_queue_risks(console: AdminSession, consumer: Consumer) -> Iterator[ConfigurationRisk]:
     for queue in queues.manifest_queues(console, consumer.service.name):
         if queue.consumer is consumer and ((state := queue.queues.state(queue.group, queue.topic)) is None or state.broken):
-            what = f"it has no queue for {queue.topic}" if state is None else f"{state.name} is broken ({state.broken})"
-            fix = "run `bothends topics create`" if state is None else "`bothends topics resources` shows what it needs"
+            what = (
+                f"the consumer has no queue for {queue.topic}" if state is None else f"{state.name} is broken ({state.broken})"
+            )
+            fix = "run `bothends topics create`" if state is None else "`bothends topics resources` shows the required settings"
             # Only a warning: the consumer's events still arrive, and another application may have turned the manifests on.
-            yield ConfigurationRisk("warning", "manifest-queue", f"{what}, so it would not notice a lost event", fix)
+            yield ConfigurationRisk("warning", "manifest-queue", f"{what}, so lost events would not be detected", fix)
 
 
 def _stop_timeout_risks(consumer: Consumer, stop_timeout_s: float) -> Iterator[ConfigurationRisk]:
@@ -204,24 +206,24 @@ def _stop_timeout_risks(consumer: Consumer, stop_timeout_s: float) -> Iterator[C
         yield ConfigurationRisk(
             "warning",
             "stop-timeout",
-            f"a task without a transaction may take {longest_s:g} s, but gets {stop_timeout_s:g} s at a stop, so each "
-            "deployment can cut it off and begin it again",
+            f"a task without a transaction may take {longest_s:g} s, but has only {stop_timeout_s:g} s to finish at shutdown, "
+            "so each deployment can interrupt the task and run it again",
             f"set stop_timeout_s to {longest_s:g} and let your process manager wait 10 s longer, or lower timeout_s",
         )
     if has_effects and consumer.timeout_s != default_s and consumer.timeout_s > stop_timeout_s:
         yield ConfigurationRisk(
             "warning",
             "stop-timeout",
-            f"a handler with effects=True may take {consumer.timeout_s:g} s, but gets {stop_timeout_s:g} s at a stop, so each "
-            "deployment can cut off a call and leave its outcome unknown",
+            f"a handler with effects=True may take {consumer.timeout_s:g} s, but has only {stop_timeout_s:g} s to finish at "
+            "shutdown, so each deployment can interrupt an external call and leave its outcome unknown",
             f"set stop_timeout_s to {consumer.timeout_s:g} and let your process manager wait 10 s longer, or lower timeout_s",
         )
 
 
 def _consumer_risks(consumer: Consumer, broker: Broker | None) -> Iterator[ConfigurationRisk]:
     if not consumer.handlers:
-        fix = "name the handlers' module in Service(..., include=[...])"
-        yield ConfigurationRisk("error", "no-handler", "it has no handler", fix)
+        fix = "list the handlers' module in Service(..., include=[...])"
+        yield ConfigurationRisk("error", "no-handler", "the consumer has no handler", fix)
     for handler in consumer.handlers.values():
         try:
             check_upcasters(handler.event)
@@ -232,7 +234,9 @@ def _consumer_risks(consumer: Consumer, broker: Broker | None) -> Iterator[Confi
         yield ConfigurationRisk("warning", "owner", "it has no owner, so its alerts name no team", fix)
     if consumer.at_most_once:
         fix = "remove at_most_once=True, unless these messages may be lost"
-        yield ConfigurationRisk("warning", "at-most-once", "it acknowledges before it handles, so a crash loses messages", fix)
+        yield ConfigurationRisk(
+            "warning", "at-most-once", "the consumer acknowledges messages before handling them, so a crash loses messages", fix
+        )
     if broker is not None and all(broker.topic(topic).state == "ok" for topic in consumer.topics):
         try:
             keep_of(consumer, broker)
@@ -269,7 +273,7 @@ def _connection_risks(
         "connections",
         f"{processes} worker {'process' if processes == 1 else 'processes'} may need {need} connections ({wanted} for handlers"
         f"{callbacks} and {OTHER_CONNECTIONS} others in each), and the {limited_by}'s limit is {limit.least:g}, so "
-        + ("handlers get fewer" if has_spare_capacity else f"other clients can be refused{lost}"),
+        + ("handlers get fewer connections" if has_spare_capacity else f"other clients can be refused{lost}"),
         _CONNECTION_LIMIT_FIXES[limited_by] + (f", or set `connections` to at most {max_setting}" if max_setting > 0 else ""),
     )
 

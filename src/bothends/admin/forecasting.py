@@ -90,7 +90,7 @@ def _of_consumer(console: AdminSession, status: ConsumerStatus, history: StatusH
         return
     most = console.app.settings[declared.service.name].parked_max
     if (parks := history.growth_per_s("parked", name) or 0) > 0 and status["parked"] < most:
-        what = f"it stops taking new messages, at {most:,} parked ones (parked_max)"
+        what = f"the consumer stops fetching new messages when {most:,} are parked (parked_max)"
         yield TimeToLimitForecast(name, what, (most - status["parked"]) / parks)
     if status["lag"] and (grows := history.growth_per_s("lag", name) or 0) > 0:
         try:
@@ -103,6 +103,6 @@ def _of_consumer(console: AdminSession, status: ConsumerStatus, history: StatusH
                 kept = keep_s * (grows + status["processed_per_s"])
                 yield TimeToLimitForecast(
                     name,
-                    f"the broker may delete unread events of {topic} (its retention)",
+                    f"the broker may delete unread events of {topic} (the topic's retention period)",
                     max(0.0, (kept - status["lag"]) / grows),
                 )

@@ -26,14 +26,14 @@ _Duplicate = Literal["copies", "redelivered"]
 _DUPLICATES: tuple[tuple[_Duplicate, str, str], ...] = (
     (
         "copies",
-        "they stand in the topic more than once",
-        "a producer or relay publishes again: see in its log whether it restarts or runs into timeouts; "
-        "a consumer with an inbox drops the copies",
+        "the topic contains them more than once",
+        "a producer or relay is publishing events twice: check its log output for restarts and timeouts; a consumer with an "
+        "inbox drops the duplicates",
     ),
     (
         "redelivered",
         "the broker delivered them again after workers had restarted or lost partitions",
-        "see in the workers' log why: crashes, deployments, or handlers that outlast the broker's session",
+        "check the workers' log output for crashes, deployments, or handlers that run longer than the broker's session timeout",
     ),
 )
 
@@ -93,7 +93,9 @@ def findings(numbers: AppStatus, hooks: StatusHooks, *, with_subjects: bool = Tr
 
 def unreachable(where: str, what: str) -> HealthFinding:
     """Returns the finding about a server that gives no answer."""
-    return HealthFinding(where, what, "see that it is up and that `bothends config` shows the right URL", "unreachable")
+    return HealthFinding(
+        where, what, "check that the server is running, and that `bothends config` shows the right URL", "unreachable"
+    )
 
 
 def _with_troubles(name: str, status: OutboxNumbers | ConsumerNumbers, results: list[HealthFinding]) -> list[HealthFinding]:
@@ -130,7 +132,7 @@ def of_outbox(name: str, status: OutboxNumbers) -> list[HealthFinding]:
                 HealthFinding(
                     name,
                     f"relay {relay['name']} is {relay['state']}: {relay['detail']}",
-                    "see that the broker is up and reachable; nothing is lost meanwhile",
+                    "check that the broker is running and reachable; no events are lost in the meantime",
                     "relay_trouble",
                 )
             )
@@ -142,9 +144,9 @@ def of_outbox(name: str, status: OutboxNumbers) -> list[HealthFinding]:
         results.append(
             HealthFinding(
                 name,
-                f"slot {lost['slot']} was lost ({lost['why']}): messages that were added between {lost['after']} and "
-                f"{lost['until']} in the log, before {lost['at']}, may not have been published",
-                "add what is missing again, from the business rows; this stays for seven days",
+                f"slot {lost['slot']} was lost ({lost['why']}): messages that were added between the write-ahead log "
+                f"positions {lost['after']} and {lost['until']}, before {lost['at']}, may not have been published",
+                "add the missing events again, using your application's data; this finding is reported for seven days",
                 "slot_lost",
             )
         )
@@ -158,8 +160,12 @@ def _of_topics(name: str, status: OutboxNumbers) -> list[HealthFinding]:
     for topic in status["topics"]:
         if topic.get("unavailable"):
             why = next(
-                (f"takes no events: {relay['detail']}" for relay in status["relays"] if topic["topic"] in relay["detail"]),
-                "is missing, denied or without a leader",
+                (
+                    f"does not accept events: {relay['detail']}"
+                    for relay in status["relays"]
+                    if topic["topic"] in relay["detail"]
+                ),
+                "is missing, is not accessible, or has no leader",
             )
             fix = "`bothends doctor` finds unreachable brokers and missing topics; `bothends topics create` adds topics"
             results.append(
@@ -186,12 +192,12 @@ def _polls(name: str, relay: LiveRelayInfo) -> list[HealthFinding]:
     reason = relay["reason"]
     if reason in ON_THE_WAY:
         return []
-    waits = "; each new event waits in the log" if relay["wants"] == "message" else ""
+    waits = "; new events wait in the write-ahead log" if relay["wants"] == "message" else ""
     return [
         HealthFinding(
             name,
             f"relay {relay['name']} polls, though relay_source is {relay['wants']}: {reason}{waits}",
-            f"{poll_reason_of(reason).remedy}; the relay tries again by itself",
+            f"{poll_reason_of(reason).remedy}; the relay retries automatically",
             "relay_polls",
         )
     ]
@@ -209,21 +215,22 @@ def _slot(name: str, slot: ReplicationSlotStatus, relays: Sequence[LiveRelayInfo
         return [
             HealthFinding(
                 name,
-                f"slot {slot_name} is unreserved: it holds back more than max_slot_wal_keep_size; the server lets go of it at "
-                "its next checkpoint",
-                "see that a relay reads it: what it has read by then is not lost",
+                f"slot {slot_name} is unreserved: it retains more WAL than max_slot_wal_keep_size allows; the server will "
+                "invalidate the slot at its next checkpoint",
+                "make sure that a relay reads the slot: events that it reads before the checkpoint are not lost",
             )
         ]
     if slot["wal_status"] == "lost":
         return [
             HealthFinding(
                 name,
-                f"slot {slot_name} is lost: it held back more than max_slot_wal_keep_size"
+                f"slot {slot_name} is lost: it retained more WAL than max_slot_wal_keep_size allows"
                 + (", and the messages that were not read are gone" if messages else ""),
-                "see that a relay is alive: it makes a new slot, and what is in the table it finds there",
+                "make sure that a relay is running: it creates a new slot, and publishes the events that are in the "
+                "outbox table",
             )
         ]
-    drop = f"select pg_drop_replication_slot('{slot_name}')" + (" (what was not read is lost then)" if messages else "")
+    drop = f"select pg_drop_replication_slot('{slot_name}')" + (" (this loses the unread messages)" if messages else "")
     if not relays:
         return (
             []
@@ -231,25 +238,25 @@ def _slot(name: str, slot: ReplicationSlotStatus, relays: Sequence[LiveRelayInfo
             else [
                 HealthFinding(
                     name,
-                    f"no relay is alive, and slot {slot_name} holds back {size(retained)} of the write-ahead log"
-                    + (", with the messages in it" if messages else ""),
-                    f"start `bothends relay`; if none is to run any more: {drop}",
+                    f"no relay is alive, and slot {slot_name} retains {size(retained)} of the write-ahead log"
+                    + (", which contains the unpublished messages" if messages else ""),
+                    f"start `bothends relay`; if you no longer need a relay, run: {drop}",
                 )
             ]
         )
     # Reported even if it retains little, since that only grows.
     if ("message" if messages else "wal") not in [relay["wants"] for relay in relays]:
-        drops = "relay " + " or ".join(relay["name"] for relay in relays[:3]) + " drops it"
+        drops = "relay " + " or ".join(relay["name"] for relay in relays[:3]) + " drops the slot"
         remedy = (
-            "start a relay with relay_source = message; what is added as a message waits until then"
+            "start a relay with relay_source = message; until then, events that are added as WAL messages are not published"
             if messages
-            else f"the table has everything, and {drops} when it holds back more than wal_budget_mb"
+            else f"the outbox table has all events, and {drops} when it retains more than wal_budget_mb"
         )
         return [
             HealthFinding(
                 name,
-                f"no live relay reads slot {slot_name}, which has {slot['carries']} and holds back {size(retained)} of the log",
-                f"{remedy}; if none is to read it any more: {drop}",
+                f"no live relay reads slot {slot_name}, which carries {slot['carries']} and retains {size(retained)} of WAL",
+                f"{remedy}; if you no longer need the slot, run: {drop}",
             )
         ]
     return []
@@ -290,16 +297,17 @@ def _no_worker(name: str, status: ConsumerStatus) -> list[HealthFinding]:
         waits = amount(waiting, "message waits", "messages wait")
         seen_age_s = status["worker_seen_age_s"]
         results.append(
-            HealthFinding(name, f"{waits}, and it has never been started", "start `bothends work`", "no_worker")
+            HealthFinding(name, f"{waits}, and the consumer has never been started", "start `bothends work`", "no_worker")
             if seen_age_s is None
             else HealthFinding(
                 name,
                 f"{waits}, and no worker has been alive for {seen_age_s:.0f} s",
-                "start `bothends work`, and see in its log why it has ended"
+                "start `bothends work`, and check the previous worker's log output to find out why it exited"
                 if status.get("declared", True)
-                else "this application does not declare it. If it was renamed or removed, declare it again under this name "
-                "until its messages are done (it then also runs what a successor has run), or give them up with "
-                f"`bothends consumers forget {name} --unhandled`; else start `bothends work` in the application that does",
+                else "this application does not declare the consumer. If it was renamed or removed, declare it again under "
+                "this name until its messages are handled (it then also handles the messages that its successor has "
+                f"handled), or abandon them with `bothends consumers forget {name} --unhandled`; otherwise start "
+                "`bothends work` in the application that declares it",
                 "no_worker",
                 seen_age_s,
             )
@@ -308,7 +316,7 @@ def _no_worker(name: str, status: ConsumerStatus) -> list[HealthFinding]:
         results.append(
             HealthFinding(
                 name,
-                "no worker is alive, and the broker does not tell how many messages wait",
+                "no worker is alive, and the broker does not report how many messages are waiting",
                 "start `bothends work`",
                 "no_worker",
                 status["worker_seen_age_s"],
@@ -324,7 +332,8 @@ def _position_lost(name: str, status: ConsumerStatus) -> list[HealthFinding]:
         results.append(
             HealthFinding(
                 name,
-                f"the broker no longer has its position in {', '.join(status['positions_lost'][:10])}: events may be lost",
+                "the broker no longer has the records at the consumer's position in "
+                f"{', '.join(status['positions_lost'][:10])}: events may be lost",
                 f"`bothends consumers reset {name} --to earliest`, and {_repair_of_loss(name, status)}",
                 "position_lost",
             )
@@ -339,10 +348,10 @@ def _topics_lost(name: str, status: ConsumerStatus) -> list[HealthFinding]:
         results.append(
             HealthFinding(
                 name,
-                f"topic {lost['topic']} was deleted and made anew, noticed at {lost['at']}: events of the old one that were "
-                f"not handled are lost",
-                f"{_repair_of_loss(name, status)}; this stays for seven days"
-                + (", or until all is verified" if status.get("verified") else ""),
+                f"topic {lost['topic']} was deleted and recreated (detected at {lost['at']}): unhandled events in the old "
+                "topic are lost",
+                f"{_repair_of_loss(name, status)}; this finding is reported for seven days"
+                + (", or until all events are verified" if status.get("verified") else ""),
                 "topic_lost",
             )
         )
@@ -351,9 +360,9 @@ def _topics_lost(name: str, status: ConsumerStatus) -> list[HealthFinding]:
 
 def _repair_of_loss(name: str, status: ConsumerStatus) -> str:
     return (
-        f"`bothends missing list --consumer {name}` names the lost events whose manifests have come"
+        f"`bothends missing list --consumer {name}` lists the lost events whose manifests have arrived"
         if status.get("verified")
-        else "add what is missing again, from the business rows"
+        else "add the missing events again, using your application's data"
     )
 
 
@@ -364,7 +373,7 @@ def _shared(name: str, status: ConsumerStatus) -> list[HealthFinding]:
         results.append(
             HealthFinding(
                 name,
-                f"workers with different handlers share its events, so each event reaches only one of them: "
+                "workers with different handlers share this consumer's events, so each event reaches only one of them: "
                 f"{', '.join(status['applications'])}",
                 SHARED_CONSUMER_REMEDY,
                 "consumer_shared",
@@ -402,7 +411,7 @@ def _dead_and_blocked(name: str, status: ConsumerStatus) -> list[HealthFinding]:
         results.append(
             HealthFinding(
                 name,
-                f"{waits} for a worker that knows a newer event version",
+                f"{waits} for a worker that supports a newer event version",
                 "deploy the newer worker",
                 "newer_version",
                 status["key_ages_s"].get("schema"),
@@ -418,9 +427,10 @@ def _not_consuming(name: str, status: ConsumerStatus) -> list[HealthFinding]:
         results.append(
             HealthFinding(
                 name,
-                "it takes in nothing new: the limit of parked messages is reached (parked_max, parked_max_mb)",
-                f"`bothends keys list --consumer {name}` shows what they wait for; it goes on by itself when a tenth of the "
-                f"limit is free",
+                "the consumer has stopped fetching new messages: it has reached the limit of parked messages "
+                "(parked_max, parked_max_mb)",
+                f"`bothends keys list --consumer {name}` shows what the messages are waiting for; the consumer resumes "
+                "automatically when a tenth of the limit is free",
                 "parked_full",
             )
         )
@@ -447,8 +457,9 @@ def _stalled(name: str, status: ConsumerStatus) -> list[HealthFinding]:
         return [
             HealthFinding(
                 name,
-                f"a worker cannot go on, and tries the same messages again: {error}",
-                "see `outage_lasts`, `engine_broke` or `too_many_handlers_stuck` in its log; nothing is lost meanwhile",
+                f"a worker cannot make progress, and keeps retrying the same messages: {error}",
+                "look for `outage_lasts`, `engine_broke` or `too_many_handlers_stuck` in the worker's log output; no "
+                "messages are lost in the meantime",
                 "stalled",
                 since_s,
             )
@@ -458,8 +469,8 @@ def _stalled(name: str, status: ConsumerStatus) -> list[HealthFinding]:
             HealthFinding(
                 name,
                 f"workers have started {starts} times, but no message was handled for {since_s:.0f} s",
-                "see in their logs whether they are killed (`child_died`, a memory limit, a liveness probe), or "
-                "wait for the broker or a lock",
+                "check the workers' log output to see whether they are being killed (`child_died`, a memory limit, a "
+                "liveness probe), or are waiting for the broker or a lock",
                 "stalled",
                 since_s,
             )
@@ -468,8 +479,8 @@ def _stalled(name: str, status: ConsumerStatus) -> list[HealthFinding]:
         waits = "messages wait" if status["lag"] is None else amount(status["lag"], "message waits", "messages wait")
         what = f"a worker is alive and {waits}, but none was handled for {since_s:.0f} s"
         fix = (
-            "see in its log whether it reaches the broker, in the database whether it waits for a lock, and "
-            "in `bothends status` whether a crash suspect runs exclusively"
+            "check the worker's log output for broker errors, the database for lock waits, and `bothends status` for a "
+            "message that is running exclusively after repeated crashes"
         )
         for run in status.get("long_runs", ())[:1]:
             what += f"; a handler has been running for {run['age_s']:.0f} s"
@@ -485,9 +496,9 @@ def _misspelt(name: str, status: ConsumerStatus) -> list[HealthFinding]:
     return [
         HealthFinding(
             name,
-            f"it ignores events of type {ignored['type']}, and its handler for {wanted} has never had an event",
-            f"if one is misspelt, correct it; `bothends consumers reset {name} --to earliest --dry-run` then shows what "
-            f"can still be handled. If both types exist, add a handler for {ignored['type']} that does nothing",
+            f"the consumer ignores events of type {ignored['type']}, and its handler for {wanted} has never received an event",
+            f"if one of the types is misspelt, correct it; `bothends consumers reset {name} --to earliest --dry-run` then "
+            f"shows what can still be handled. If both types exist, add a handler for {ignored['type']} that does nothing",
             "type_misspelt",
         )
         for wanted in never

@@ -73,11 +73,11 @@ def _find(admin: AdminSteps, consumer: str, key: bytes, topic: str | None, *, lo
     matches = yield from key_rows.find(admin, number, queue_key(key), topic, lock=lock)
     if not matches:
         raise OperatorTargetNotFound(
-            f"no key {shown(key)!r} waits at {consumer}; `bothends keys list --consumer {consumer}` shows them"
+            f"no key {shown(key)!r} waits at {consumer}; `bothends keys list --consumer {consumer}` shows the waiting keys"
         )
     if len(matches) > 1:
         topics = ", ".join(sorted({match.queue.topic for match in matches}))
-        raise OperatorCommandRefused(f"key {shown(key)!r} waits in several topics ({topics}); say which with --topic")
+        raise OperatorCommandRefused(f"key {shown(key)!r} waits in several topics ({topics}); choose one with --topic")
     [(queue, state)] = matches
     return _BlockedOrderingKey(queue, state, (yield from dead_letter_rows.holding(admin, queue)) if state == "held" else [])
 
@@ -137,7 +137,10 @@ def later_versions(declared: Consumer | None) -> str:
     the consumer keeps versions in order."""
     if declared is None or not declared.sequenced or declared.gap == "pass":
         return ""
-    return "later versions of its entity do not run until it is redriven, or given up with `bothends keys advance`"
+    return (
+        "later versions of the same entity do not run until the message is redriven, or its version is skipped with "
+        "`bothends keys advance`"
+    )
 
 
 def skip(
@@ -156,14 +159,14 @@ def skip(
     """
     waiting_key = yield from _find(admin, consumer, key, topic)
     moved: int | None = None
-    output = ["the key goes on", later_versions(receiver and receiver.declared)]
+    output = ["the key is unblocked", later_versions(receiver and receiver.declared)]
     if waiting_key.held_by:
         yield from dead_letter_rows.mark_skipped(admin, waiting_key.held_by)
     else:
         head = yield from key_rows.lock_head(admin, waiting_key.queue)
         crashed = [] if head is None else (yield from crashed_with(admin, waiting_key.queue.consumer, head.source, head.id))
         if waiting_key.state in ("retrying", "waiting") and (head is None or not (head.failures or crashed)):
-            drop = f"; to give up messages that only wait, run `bothends consumers drop {consumer}`"
+            drop = f"; to drop messages that are only waiting, run `bothends consumers drop {consumer}`"
             # If the key is retrying, another operator has usually just skipped its failed message.
             return "its first message has not failed, so nothing was skipped" + (drop if waiting_key.state == "waiting" else "")
         if head is not None:
@@ -171,7 +174,7 @@ def skip(
             yield from key_rows.void_markers(admin, crashed)  # Otherwise these crashes would count against a redrive.
             moved = yield from _give_up(admin, waiting_key.queue, head)
             answered = yield from answer(admin, moved, receiver, _SKIPPED)
-            output = [f"its first message is dead letter {moved} now", answered, *output]
+            output = [f"its first message is now dead letter {moved}", answered, *output]
     yield from key_rows.resume_key(admin, waiting_key.queue)
     detail = {"topic": waiting_key.queue.topic, "dead_letter": moved, "held_by": waiting_key.held_by}
     yield from audit(admin, actor, "keys skip", f"key {shown(key)} of {consumer}", detail)
@@ -191,9 +194,9 @@ def answer(admin: AdminSteps, letter: int, receiver: ConsumerReplyOutboxPair | N
     source = receiver.declared.service.source
     allowed = receiver.declared.reply_to
     if (row := reply_row(id_, headers, reply, source=source, allowed=allowed, now=now)) is None:
-        return "its caller's address gets no replies"
+        return "its caller gets no reply, since the reply address is not allowed"
     yield from receiver.outbox.add([row])
-    return "its caller is told that it has failed"
+    return "its caller gets a failure reply"
 
 
 def _give_up(admin: AdminSteps, queue: ConsumerOrderingKey, head: FirstParkedMessage) -> Steps[int]:
@@ -231,7 +234,7 @@ def replace(
         return f"dead letter {waiting_key.held_by[0]} edited and redriven"
     head = yield from key_rows.lock_head(admin, waiting_key.queue)
     if head is None:
-        raise OperatorCommandRefused(f"nothing waits behind key {shown(key)!r}; `bothends keys retry` lets it go on")
+        raise OperatorCommandRefused(f"key {shown(key)!r} has no waiting message; `bothends keys retry` unblocks the key")
     yield from key_rows.replace_body(admin, waiting_key.queue, head.position, body)
     yield from key_rows.end_lease(admin, waiting_key.queue)
     yield from key_rows.resume_key(admin, waiting_key.queue)
@@ -253,12 +256,12 @@ def advance(admin: AdminSteps, consumer: str, key: bytes, version: int, actor: A
     topics = [name for name in row.topics if topic in (None, name)]
     if len(topics) != 1:
         raise OperatorCommandRefused(
-            f"{consumer} reads {', '.join(row.topics) or 'no topic'}; give one of its topics with --topic"
+            f"{consumer} reads {', '.join(row.topics) or 'no topic'}; choose one of its topics with --topic"
         )
     entity = VersionedEntityKey(topics[0], queue_key(key).decode(errors="replace"))
     before = (yield from sequences.lock(row.id, [entity]))[entity]
     if version <= before:
-        raise OperatorCommandRefused(f"key {shown(key)} has reached version {before} already; give a higher one")
+        raise OperatorCommandRefused(f"key {shown(key)} has already reached version {before}; choose a higher version")
     yield from sequences.advance(row.id, {entity: version})
     detail = {"topic": entity.topic, "from": before, "to": version}
     yield from audit(admin, actor, "keys advance", f"key {shown(key)} of {consumer}", detail)

@@ -47,8 +47,8 @@ def _advise_forgetting(consumer: ConsumerStatus) -> None:
     for trouble in consumer["troubles"]:
         if trouble["kind"] == "topic_unavailable":
             trouble["fix"] = (
-                f"this application does not declare it. If it was removed, `bothends consumers forget {consumer['consumer']}`; "
-                "else check its topics in the application that does"
+                "this application does not declare the consumer. If it was removed, run `bothends consumers forget "
+                f"{consumer['consumer']}`; otherwise check its topics in the application that declares it"
             )
 
 
@@ -59,7 +59,7 @@ def _add_bands(
         topics = database.ask(_unread_bands(database.store.admin, consumer, declared))
         consumer["troubles"] += map(troubles.as_json, _find_stranded_calls(broker, consumer["group"], topics))
     except BothendsError as error:
-        unknown.append(unreachable(consumer["consumer"], f"what waits in its bands of priority is unknown: {error}"))
+        unknown.append(unreachable(consumer["consumer"], f"the backlog of the consumer's priority topics is unknown: {error}"))
 
 
 def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFinding], patience_s: float) -> None:
@@ -83,8 +83,8 @@ def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFindi
         trouble = HealthProblem(
             "topic_unavailable",
             f"the lag is unknown: {', '.join(gaps)}",
-            "`bothends topics check` says why; `bothends topics create` makes a missing topic, and the program that fills "
-            "a queue declares it. Unread messages of a deleted one are lost",
+            "`bothends topics check` shows the reason; `bothends topics create` creates a missing topic, but a queue that "
+            "another program fills must be declared by that program. The unread messages of a deleted topic or queue are lost",
         )
         consumer["troubles"].append(troubles.as_json(trouble))
         return
@@ -97,7 +97,7 @@ def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFindi
         _add_drain_time_and_stall(consumer, patience_s, partial(_waited_s, broker, partitions), has_ages=has_ages)
         consumer["troubles"] += map(troubles.as_json, _expiring_topics(broker, partitions))
     except (PublishError, PositionLost) as error:
-        unknown.append(unreachable(name, f"its next record cannot be read: {error}"))
+        unknown.append(unreachable(name, f"the consumer's next record cannot be read: {error}"))
 
 
 def _expiring_topics(broker: Broker, partitions: Sequence[Lag]) -> Iterator[HealthProblem]:
@@ -156,8 +156,14 @@ def _describe_missing_partitions(broker: Broker, topic: str, partitions: Sequenc
     state = broker.topic(topic)
     if answered >= max(1, state.partitions) or (state.state == "missing" and not needed):
         return None
-    why = {"missing": "is missing", "denied": "is denied", "no_leader": "has a partition without a leader"}
-    return f"topic {topic} " + why.get(state.state, f"has an answer for {answered} of its {state.partitions} partitions")
+    why = {
+        "missing": "is missing",
+        "denied": "is not accessible (permission denied)",
+        "no_leader": "has a partition without a leader",
+    }
+    return f"topic {topic} " + why.get(
+        state.state, f"reported offsets for only {answered} of its {state.partitions} partitions"
+    )
 
 
 def _waited_s(broker: Broker, partitions: Sequence[Lag]) -> float:
@@ -207,9 +213,10 @@ def _find_stranded_calls(broker: Broker, group: str, topics: list[str]) -> list[
     return [
         HealthProblem(
             "band_unread",
-            f"its workers read no bands of priority, but {', and '.join(descriptions)}",
+            f"the consumer's workers do not read the priority topics, but {', and '.join(descriptions)}",
             "set 'priorities': True in the OPTIONS of TASKS, run `bothends topics create`, and restart the workers, with a "
-            "release that has that option. To do without, remove the priorities first, and the topics once they are empty",
+            "release that has that option. To stop using priorities, remove them from the tasks first, and delete the topics "
+            "once they are empty",
         )
     ]
 

@@ -29,7 +29,7 @@ other."""
 OwedByDatabase = Mapping[AdminDatabase, Mapping[FutureWorkCountKey, int]]
 REMEDY = (
     "declare the consumer or task queue again until that work is done, or cancel the work; `bothends scheduled list` and "
-    "`bothends sagas list` show it"
+    "`bothends sagas list` show the pending work"
 )
 
 
@@ -54,10 +54,10 @@ def left_behind(
             (warnings if successor is None else findings).append(
                 HealthFinding(
                     row.name,
-                    f"it has {amount(dead, 'dead letter')} and {amount(parked, 'parked message')}, but no live worker, and "
-                    "this application does not declare it",
-                    f"`bothends dead list --consumer {row.name}` shows the dead letters. If it is another application's, "
-                    f"start that one. {_remedy(row, successor)}",
+                    f"the consumer has {amount(dead, 'dead letter')} and {amount(parked, 'parked message')}, but no live "
+                    "worker, and this application does not declare it",
+                    f"`bothends dead list --consumer {row.name}` shows the dead letters. If the consumer belongs to another "
+                    f"application, start that application. {_remedy(row, successor)}",
                     "left_behind",
                     round(age_s, 1),
                     owner,
@@ -90,13 +90,17 @@ def _successor(
 
 def _remedy(row: StoredConsumer, successor: _Successor | None) -> str:
     if successor is None:
-        return "If its service was removed, run a release that declares it until they are done"
+        return "If its service was removed, run a release that declares the consumer until its messages are handled"
     renamed = "If its service or group_prefix was renamed"
     if successor == "declared":
-        return f"{renamed}, give its successor aliases=[{row.name!r}] before that first starts: it then takes them over"
+        return (
+            f"{renamed}, give its successor aliases=[{row.name!r}] before the successor's first start: the successor then "
+            "takes over these messages"
+        )
     return (
-        f"{renamed}, do their work by hand, and give them up with `bothends consumers forget {row.name} --unhandled`. "
-        "A release that declares it would also run what its successor has run, which would take effect twice"
+        f"{renamed}, process these messages manually, and then remove them with `bothends consumers forget {row.name} "
+        "--unhandled`. A release that declares the old consumer would also handle the messages that its successor has "
+        "handled, so they would take effect twice"
     )
 
 
@@ -139,7 +143,12 @@ def stranded(console: AdminSession, gone: Collection[str], owed: OwedByDatabase)
         if is_queued_task and not any(item in counts for counts in left.values()):
             left.setdefault(item.topic, Counter())[item] = count
     return [
-        HealthFinding(name, f"it is not declared, but is still owed at least {describe_owed(work)}", REMEDY, "work_stranded")
+        HealthFinding(
+            name,
+            f"this consumer or task queue is not declared, but still has pending work: at least {describe_owed(work)}",
+            REMEDY,
+            "work_stranded",
+        )
         for name, work in left.items()
         if work
     ]

@@ -76,7 +76,7 @@ class DatabaseMetrics:
     def numbers(self) -> AppStatus:
         """Returns the result of ``status.read`` on which the gauges are based. If no reading is available, returns a status
         with that as its only problem."""
-        return self._numbers if self._fresh() else self._unread(f"no answer within {WAIT_S:g} s")
+        return self._numbers if self._fresh() else self._unread(f"no response within {WAIT_S:g} s")
 
     def _unread(self, why: str) -> AppStatus:
         finding = unreachable(self._app.name, f"a database or broker cannot be read: {why}")

@@ -18,7 +18,7 @@ from bothends.stores.operations.held_rows import HeldEvent, Request
 from bothends.stores.requests.request_rows import record_reply
 from bothends.stores.steps import Steps
 
-_DISCARDED = failure("discarded", "the broker has refused the request, and an operator has discarded it")
+_DISCARDED = failure("discarded", "the broker has rejected the request, and an operator has discarded it")
 
 
 def _as_json(event: HeldEvent) -> dict[str, Any]:
@@ -45,7 +45,7 @@ def dead(
         existing = yield from held_rows.dead(admin, seqs=seqs, limit=len(seqs))
         if missing := sorted(set(seqs) - {event.seq for event in existing}):
             raise OperatorTargetNotFound(
-                f"no event {missing[0]} is dead in the outbox; `bothends dead list --outbox` shows them"
+                f"no event {missing[0]} is dead in the outbox; `bothends dead list --outbox` lists the dead events"
             )
     events = yield from held_rows.dead(
         admin, seqs=seqs, limit=limit, reason=reason, older_than_s=older_than_s, name=name, discarded=discarded
@@ -62,11 +62,14 @@ def request(admin: AdminSteps, seq: int, what: Request, actor: AuditActor) -> St
     """Stores an operator's request, such as retry or discard, for one held event; a relay carries it out. Returns False if the
     same request was already stored."""
     if (held := (yield from held_rows.lock(admin, seq))) is None:
-        raise OperatorTargetNotFound(f"no event {seq} is held in the outbox; `bothends dead list --outbox` shows them")
+        raise OperatorTargetNotFound(
+            f"no event {seq} is held in the outbox; `bothends dead list --outbox` lists the dead events"
+        )
     id_, source, state, asked = held
     if state == "behind":
         raise OperatorCommandRefused(
-            f"event {seq} waits behind another of its key; act on that one: `bothends keys list --outbox`"
+            f"event {seq} waits behind another event with the same key; act on the key's first event, which `bothends "
+            "keys list --outbox` shows"
         )
     if asked == what:
         return False
@@ -85,15 +88,17 @@ def request_key(
     """Stores an operator's request to retry or skip the first held event of a key. Returns a sentence for the operator."""
     seq = yield from _head(admin, key, topic)
     new = yield from request(admin, seq, what, actor)
-    return f"event {seq}: {what} {'asked for' if new else 'was asked for before'}; a relay carries it out"
+    return f"event {seq}: {what} {'requested' if new else 'was already requested'}; a relay will carry it out"
 
 
 def _head(admin: AdminSteps, key: bytes, topic: str | None) -> Steps[int]:
     heads = yield from held_rows.heads_of_key(admin, key, topic)
     if not heads:
-        raise OperatorTargetNotFound(f"no key {shown(key)!r} waits in the outbox; `bothends keys list --outbox` shows them")
+        raise OperatorTargetNotFound(
+            f"no key {shown(key)!r} waits in the outbox; `bothends keys list --outbox` shows the waiting keys"
+        )
     if len(heads) > 1:
-        raise OperatorCommandRefused(f"key {shown(key)!r} waits in {', '.join(heads)}; say which with --topic")
+        raise OperatorCommandRefused(f"key {shown(key)!r} waits in {', '.join(heads)}; choose one with --topic")
     [seq] = heads.values()
     return seq
 
@@ -105,7 +110,7 @@ def replace(admin: AdminSteps, key: bytes, body: bytes | None, actor: AuditActor
     """
     seq = yield from _head(admin, key, topic)
     if (event := (yield from held_rows.lock_dead(admin, seq))) is None:
-        raise OperatorCommandRefused(f"event {seq} is still being tried; replace it once it is dead")
+        raise OperatorCommandRefused(f"event {seq} is still being retried; replace it once it is dead")
     id_, old = event
     yield from held_rows.replace_body(admin, seq, body)
     yield from audit(
@@ -115,4 +120,4 @@ def replace(admin: AdminSteps, key: bytes, body: bytes | None, actor: AuditActor
         f"event {seq}",
         {"id": id_, "hash": content_hash(old).hex(), "edited_hash": content_hash(body).hex()},
     )
-    return f"event {seq} has its new body; a relay publishes it"
+    return f"event {seq} has its new body; a relay will publish it"

@@ -23,7 +23,7 @@ from bothends.stores.consumers import StoredConsumer
 from bothends.stores.operations import outbox_counts
 from bothends.stores.troubles import HealthProblem, backlog_old
 
-UNREAD_FIX = "delete it at the broker once no running release reads it, or let the consumer read that topic again"
+UNREAD_FIX = "delete the queue at the broker once no running release reads it, or let the consumer read that topic again"
 
 
 class ConsumerQueue(NamedTuple):
@@ -72,7 +72,7 @@ def unread(consumer: Consumer, group: str, broker: Broker, note: Callable[[str],
     except PublishError as error:
         if error.blame is Blame.BROKER and error.reason != "denied":
             raise
-        note(f"queues that {group} no longer reads are not looked for: {error}")
+        note(f"could not check for queues that {group} no longer reads: {error}")
         return {}
 
 
@@ -148,7 +148,7 @@ def resources(console: AdminSession, service: str | None, note: Callable[[str], 
     try:
         elsewhere = [queue for queue in manifest_queues(console, service) if queue.topic not in planned]
     except PublishError as error:
-        note(f"queues for the manifests of other applications are left out: {error}")
+        note(f"the queues for other applications' manifests are not listed: {error}")
         elsewhere = []
     for queue in elsewhere:
         required += [new for new in queue.queues.resources(queue.topic, [queue.group]) if new not in required]
@@ -180,15 +180,19 @@ def backlog(consumer: ConsumerStatus, broker: Broker) -> float:
         elif queue_of(topic) is not None:
             gaps += [f"queue {queue_of(topic)} is missing"] if consumer["worker_seen_age_s"] is not None else []
         elif consumer["worker_seen_age_s"] is not None or broker.topic(topic).state != "missing":
-            gaps.append(f"it has no queue for {topic}, and never gets the events that are published meanwhile")
+            gaps.append(
+                f"the consumer has no queue for {topic}, and will never receive the events that are published until the queue "
+                "exists"
+            )
     problems = [old for state in states if (old := backlog_old(state.name, backlog_age_s(consumer, state), state.keep_s))]
     if gaps:
         problems.append(
             HealthProblem(
                 "topic_unavailable",
                 f"the lag is unknown: {', '.join(gaps)}",
-                "`bothends topics check` says why; `bothends topics create` makes the consumer's own queues, and the program "
-                "that fills a queue declares it. Unread messages of a deleted one are lost",
+                "`bothends topics check` shows the reason; `bothends topics create` creates the consumer's own queues, but a "
+                "queue that another program fills must be declared by that program. The unread messages of a deleted queue "
+                "are lost",
             )
         )
     elif any(state.waiting is None for state in states):
@@ -212,7 +216,7 @@ def risks(consumer: Consumer, group: Callable[[], str], broker: Broker, outage_s
         if (state := queues.state(group(), topic)) is not None:
             yield from _queue_risks(consumer, state, outage_s)
         elif queue_of(topic) is None:
-            yield ConfigurationRisk("error", "queue", f"it has no queue for {topic}", "run `bothends topics create`")
+            yield ConfigurationRisk("error", "queue", f"the consumer has no queue for {topic}", "run `bothends topics create`")
     if consumer.topics and not broker.features.positions:
         yield from _unread_queue_risks(consumer, group(), broker)
 
@@ -220,10 +224,10 @@ def risks(consumer: Consumer, group: Callable[[], str], broker: Broker, outage_s
 def _unread_queue_risks(consumer: Consumer, group: str, broker: Broker) -> Iterator[ConfigurationRisk]:
     notes: list[str] = []
     for topic, state in unread(consumer, group, broker, notes.append).items():
-        what = f"it no longer reads {topic}, and its queue {state.name} goes on filling"
+        what = f"the consumer no longer reads {topic}, and its queue {state.name} keeps growing"
         yield ConfigurationRisk("warning", "unread-queue", what, UNREAD_FIX)
     for note in notes:
-        yield ConfigurationRisk("unknown", "unread-queue", note, "run this command with the right to list queues")
+        yield ConfigurationRisk("unknown", "unread-queue", note, "run this command with permission to list queues")
 
 
 def _queue_risks(consumer: Consumer, state: QueueState, outage_s: float) -> Sequence[ConfigurationRisk]:
@@ -242,8 +246,8 @@ def _queue_risks(consumer: Consumer, state: QueueState, outage_s: float) -> Sequ
             ConfigurationRisk(
                 "warning",
                 "retention",
-                f"{state.name} keeps events for {state.keep_s / 3600:.3g} h, so a longer outage loses them",
-                f"raise its retention to {outage_s / 3600:g} h, or name the longest outage you expect with --outage",
+                f"{state.name} retains events for {state.keep_s / 3600:.3g} h, so a longer outage loses them",
+                f"raise its retention to {outage_s / 3600:g} h, or specify the longest outage you expect with --outage",
             )
         )
     return queue_risks
@@ -251,4 +255,6 @@ def _queue_risks(consumer: Consumer, state: QueueState, outage_s: float) -> Sequ
 
 def _refused(error: ConfigError) -> ConfigurationRisk:
     what, _, fix = str(error).partition("; ")
-    return ConfigurationRisk("error", "queue", what, fix or "`bothends topics resources` shows the settings that it needs")
+    return ConfigurationRisk(
+        "error", "queue", what, fix or "`bothends topics resources` shows the settings that the queue needs"
+    )

@@ -80,7 +80,8 @@ def target(text: str) -> StartAt | int:
         at = None
     if at is None or at.tzinfo is None:
         raise ConfigError(
-            f"a position is earliest, latest, an offset, or a time with its zone, as 2026-03-01T12:00:00Z; not {text!r}"
+            f"{text!r} is not a valid position; use earliest, latest, an offset, or a time with a time zone, such as "
+            "2026-03-01T12:00:00Z"
         )
     return StartAt(at)
 
@@ -94,13 +95,13 @@ def moves(
         raise ConfigError(f"the broker has no such partition of {', '.join(topics) or 'any topic'}")
     if isinstance(to, int):
         if len(lags) > 1:
-            raise ConfigError("an offset means one partition: add --topic and --partition")
+            raise ConfigError("an offset applies to a single partition; add --topic and --partition")
         [lag] = lags
         if not lag.low <= to <= lag.high:
             raise ConfigError(f"{lag.topic}[{lag.partition}] has the offsets {lag.low} to {lag.high}, not {to}")
         for first, end in lag.gaps:
             if first < to < end:
-                raise ConfigError(f"{lag.topic}[{lag.partition}] has no offset {to}: its offsets leap from {first} to {end}")
+                raise ConfigError(f"{lag.topic}[{lag.partition}] has no offset {to}: its offsets jump from {first} to {end}")
         starts = {Partition(lag.topic, lag.partition): to}
     else:
         starts = broker.starts(topics, to)
@@ -179,8 +180,8 @@ def reset(
     """
     if busy := _busy_workers(database, consumer):
         raise OperatorCommandRefused(
-            f"a handler of {consumer.name} still runs in {', '.join(busy[:3])} (host:process:start); stop its workers, and "
-            "wait until they have ended"
+            f"a handler of {consumer.name} is still running in {', '.join(busy[:3])} (host:process:start); stop the "
+            "consumer's workers, and wait until they have exited"
         )
     admin = database.store.admin
     notes = list[Note]()

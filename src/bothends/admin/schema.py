@@ -22,9 +22,9 @@ _NOUNS: dict[RowKind, tuple[str, str | None]] = {
     "parked": ("parked message", None),
     "dead_letters": ("open dead letter", None),
     "inbox": ("inbox row", None),
-    "effects": ("effect's record", "effects' records"),
+    "effects": ("external call record", "external call records"),
     "audit": ("audit row", None),
-    "kept": ("page of kept events", "pages of kept events"),
+    "kept": ("page of retained events", "pages of retained events"),
 }
 """The singular and, if it is irregular, the plural for each kind of row."""
 _LATER = "the tables and columns of the later versions, with their contents"
@@ -55,7 +55,7 @@ def not_rolling(stores: Sequence[Store], to: int | None) -> list[str]:
     """Returns a notice for each database whose workers and relays must be stopped before it is migrated to version ``to``.
     Raises ConfigError if any database cannot be migrated to that version, so that none is changed."""
     return [
-        f"{mask(store.url)} allows no rolling upgrade: {schema.NOT_ROLLING}"
+        f"{mask(store.url)} does not allow a rolling upgrade: {schema.NOT_ROLLING}"
         for store in stores
         if not schema.plan(store, schema.shape(store), to).rolling
     ]
@@ -98,7 +98,7 @@ def losses(stores: Sequence[Store], to: int) -> list[str]:
                 rows = run(_describe_contents(store.admin, shape.start, to), connection)
                 lost.append(
                     f"{mask(store.url)} goes from version {shape.version} down to {to} and loses "
-                    f"{', '.join(rows) or 'tables that are empty'}."
+                    f"{', '.join(rows) or 'only empty tables'}."
                 )
     return lost
 
@@ -109,5 +109,5 @@ def _describe_contents(admin: AdminSteps, version: int, to: int) -> Steps[list[s
     if to:
         return [*descriptions, _LATER]
     slots = yield from admin.slots()
-    descriptions += [f"the slot {row[0]} with {size(int(row[5] or 0))} of the log" for row in slots.rows if row[4] is not None]
+    descriptions += [f"the slot {row[0]} with {size(int(row[5] or 0))} of WAL" for row in slots.rows if row[4] is not None]
     return descriptions

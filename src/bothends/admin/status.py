@@ -153,7 +153,7 @@ class _AppStatusBuilder:
             self._brokers.append(broker)
             return broker
         url = mask(self._console.app.settings[service.name].broker_url or "")
-        description = f"the broker {url or '(none configured)'} does not answer, so the lag is unknown"
+        description = f"the broker {url or '(none configured)'} is not responding, so the lag is unknown"
         if all(finding.what != description for finding in self._unknown):
             self._unknown.append(unreachable(service.name, description))
         return None
@@ -259,13 +259,13 @@ def _find_failover_losses(
     what = (
         f"has lost the last events that were published before {at}"
         if lost
-        else f"may have lost the events that a relay published around {at}, when it was killed or cut off"
+        else f"may have lost the events that a relay published around {at}, when it was killed or disconnected"
     )
     return [
         HealthProblem(
             "broker_lost_events",
             f"a failover or a restore of the broker {what}",
-            ("" if lost else "a synchronous standby has lost nothing; else ")
-            + "add what is missing again, from the business rows; this stays for seven days",
+            ("" if lost else "a failover to a synchronous standby loses nothing; otherwise ")
+            + "add the missing events again, using your application's data; this finding is reported for seven days",
         )
     ]

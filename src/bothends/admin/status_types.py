@@ -27,7 +27,7 @@ class Finding(TypedDict):
 
 
 class TroubleStatus(TypedDict):
-    """What keeps a worker or relay from its work."""
+    """A problem that prevents a worker or relay from doing its work."""
 
     kind: str
     what: str
@@ -94,7 +94,7 @@ class OutboxStatus(OutboxNumbers):
 
 @final
 class UnreadableOutboxStatus(TypedDict):
-    """Stands for the outbox of a service whose database cannot be read."""
+    """Takes the place of the outbox status for a service whose database cannot be read."""
 
     name: str
     error: str
@@ -132,7 +132,7 @@ class LostTopic(TypedDict):
 
 
 class ExclusiveRun(TypedDict):
-    """The run of a crash suspect, for which all other handlers of its process wait."""
+    """A handler call for a message that was running when the process crashed. The process's other handlers wait for it."""
 
     source: str
     id: str
@@ -141,9 +141,11 @@ class ExclusiveRun(TypedDict):
 
 
 class ConsumerNumbers(DeadLetterCounts):
-    """What a consumer's database tells. Only the broker knows `lag`, `drain_s`, `positions_lost` and `stalled_s`.
+    """A consumer's figures from its database. `lag`, `drain_s`, `positions_lost` and `stalled_s` come from the broker.
 
-    `waiting` counts the messages that wait at no attempt, as for a limit. `parked` and the counts of keys leave them out."""
+    `waiting` counts the messages that wait without using a retry, for example for a limit. `parked` and the key counts do not
+    include them.
+    """
 
     consumer: str
     group: str
@@ -232,13 +234,13 @@ class Comparison(TypedDict):
 
 
 class VerifiedSource(Comparison):
-    """The events of one outbox and topic. Missing ones are only `overdue` if a queue may still deliver them."""
+    """The events of one outbox and topic. Missing events are only `overdue` if a queue may still deliver them."""
 
     overdue: bool
 
 
 class WaitingValue(TypedDict):
-    """A value of a limit's `by`. One that is redacted, long or not ASCII is shown as `#` and a hash."""
+    """A value of a limit's `by`. A value that is redacted, long or not ASCII is shown as `#` and a hash."""
 
     value: str
     keys: int
@@ -246,7 +248,7 @@ class WaitingValue(TypedDict):
 
 
 class LimitWait(TypedDict):
-    """The keys that wait at one consumer for one limit. `stuck_s` is null unless a run is long overdue."""
+    """The keys that wait at one consumer for one limit. `stuck_s` is null unless a handler call is long overdue."""
 
     limit: str
     consumer: str
@@ -258,7 +260,7 @@ class LimitWait(TypedDict):
 
 
 class LimitStatus(TypedDict):
-    """A limit in the database of `service`. `rate` and `running` are in force."""
+    """A limit in the database of `service`. `rate` and `running` are the values that currently apply."""
 
     limit: str
     service: str
@@ -273,7 +275,7 @@ class LimitStatus(TypedDict):
 
 
 class SagaStatus(TypedDict):
-    """The instances that a message can still change, and by their trouble those that need a person. Counts stop at 10,000."""
+    """Counts the open saga instances, and the stuck instances by kind of problem. Counts stop at 10,000."""
 
     open: int
     stuck: dict[str, int]

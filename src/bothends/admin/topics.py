@@ -63,7 +63,7 @@ def in_use(
                 database = console.database(chosen)
                 counts = database.ask(count_by_topic(database.store.admin))
         except Exception as error:
-            note(f"topics that only waiting events of {chosen.name} name are not looked for: {error}")
+            note(f"could not check the topics of the events that are waiting in the outbox of {chosen.name}: {error}")
         others = [other for other in app.services if other is not chosen and outbox_of[other.name] == outbox]
         known = {*declared(chosen), _default_of(chosen)}
         for topic, use in uses(chosen, counts, others).items():
@@ -76,7 +76,7 @@ def users_of(console: AdminSession, topics: Iterable[str], note: Callable[[str],
     """Returns these topics, each with a service that uses it. Raises ConfigError for one that the application does not use."""
     users = {name: service for service, name, _ in in_use(console, None, note)}
     if unknown := sorted(set(topics) - users.keys()):
-        raise ConfigError(f"{console.app.name} has no topic {unknown[0]!r}; it has {', '.join(sorted(users))}")
+        raise ConfigError(f"{console.app.name} has no topic {unknown[0]!r}; choose from: {', '.join(sorted(users))}")
     return {name: users[name] for name in topics}
 
 
@@ -176,7 +176,7 @@ def uses(service: Service, waiting: Mapping[str, int], others: Sequence[Service]
             before = usages[topic].by if topic in usages else None
             usages[topic] = TopicUsage(_joined(before, amount(count, "waiting event")), True)
             usages |= {name: TopicUsage(by, True) for name, by in _manifests_of(service, topic).items()}
-    usages.setdefault(default, TopicUsage("events without a topic, if there will be any", False))
+    usages.setdefault(default, TopicUsage("any events that do not specify a topic", False))
     return usages
 
 
@@ -205,7 +205,7 @@ def declared(service: Service) -> dict[str, str]:
         users |= _manifests_of(service, topic)
     if not users and service.second_broker is not None and service.broker:
         # A database becomes a broker with its first topic. Until then the relay would wait, and with it all Celery calls.
-        users[_default_of(service)] = "events without a topic, if there will be any"
+        users[_default_of(service)] = "any events that do not specify a topic"
     return users
 
 

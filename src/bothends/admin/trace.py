@@ -205,7 +205,7 @@ def of_key(
                         events |= {event.id: event for event in _in_log(page, key, decode)}
                         advance()
         except (ConfigError, PublishError) as error:
-            note(f"the topics of {chosen.name} are not read: {error}")
+            note(f"the topics of {chosen.name} could not be read: {error}")
     return sorted(events.values(), key=lambda event: event.at)
 
 

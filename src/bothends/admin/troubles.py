@@ -53,7 +53,8 @@ def crashes(admin: AdminSteps, consumer: int) -> Steps[list[TroubleStatus]]:
         return []
     trouble = HealthProblem(
         "crashing",
-        "its process has died again and again while it handled the same message",
-        "see `child_died` in the log, and look for a memory limit; if the crashes go on, the message becomes a dead letter",
+        "the worker process has crashed repeatedly while handling the same message",
+        "look for `child_died` in the log output, and check for a memory limit; if the crashes continue, the message "
+        "becomes a dead letter",
     )
     return [as_json(trouble)]

@@ -20,7 +20,7 @@ def declared(prefix: str, consumers: Sequence[Consumer]) -> list[HealthFinding]:
     return [
         HealthFinding(
             prefix + consumer.name,
-            'Retry(mode="block") is ignored: a failed message holds only its own key',
+            'Retry(mode="block") is ignored: a failed message blocks only its own key',
             "give messages that must stay in order the same key, and remove mode=",
             "retry_mode_ignored",
         )

@@ -20,7 +20,7 @@ def check_readable(consumer: Consumer | None, record: Record, body: bytes | None
     from bothends.engine.handling.transactions.delivery import problem_with
 
     if (problem := problem_with(consumer, record, body)) is not None:
-        raise CliUsageError(f"with this body the message cannot be read, so nothing was changed: {problem}; correct the body")
+        raise CliUsageError(f"the consumer cannot decode the new body, so nothing was changed: {problem}; correct the body")
 
 
 def read_body(path: Path) -> bytes:
@@ -38,13 +38,16 @@ def in_editor(old: bytes) -> bytes:
     """Opens the body in the user's editor, and returns the edited text."""
     editor = os.environ.get("VISUAL") or os.environ.get("EDITOR")
     if not editor:
-        raise CliUsageError("set EDITOR, or give the new body with --body FILE")
+        raise CliUsageError("set EDITOR, or pass the new body with --body FILE")
     with tempfile.NamedTemporaryFile(suffix=".json", prefix="bothends-") as file:
         file.write(old)
         file.flush()
         editor_process = subprocess.run([*shlex.split(editor), file.name], check=False)
         if editor_process.returncode:
-            raise CliUsageError(f"the editor ended with status {editor_process.returncode}; nothing was changed")
+            raise CliUsageError(
+                f"the editor exited with status {editor_process.returncode}, so nothing was changed; try again, or use --body "
+                "FILE"
+            )
         with open(file.name, "rb") as saved:
             new = _read_checked_body(saved, may_be_empty=not old.strip())
     return old if new == old.removeprefix(BOM_UTF8) else new
@@ -55,8 +58,10 @@ def _read_checked_body(file: BinaryIO, *, may_be_empty: bool = False) -> bytes:
     large."""
     body = file.read(BODY_MAX + 1)
     if len(body) > BODY_MAX:
-        raise CliUsageError(f"the new body is larger than {BODY_MAX:,} bytes, so nothing was changed; give a smaller one")
+        raise CliUsageError(f"the new body is larger than {BODY_MAX:,} bytes, so nothing was changed; use a smaller body")
     body = body.removeprefix(BOM_UTF8)
     if not body.strip() and not may_be_empty:
-        raise CliUsageError("the new body is empty, so nothing was changed; give the whole body that the message should have")
+        raise CliUsageError(
+            "the new body is empty, so nothing was changed; pass the complete body that the message should have"
+        )
     return body

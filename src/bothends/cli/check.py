@@ -29,15 +29,16 @@ def check(
     app: AppArgument = None,
     app_option: AppOption = None,
     cases: Annotated[
-        list[str] | None, typer.Option("--case", metavar="NAME", help="Only this case; may be given more than once.")
+        list[str] | None, typer.Option("--case", metavar="NAME", help="Check only this case. Can be repeated.")
     ] = None,
     calls: Annotated[
         list[str] | None,
         typer.Option(
             "--call",
             metavar="ARGUMENTS",
-            help="For a function, Python: \"Order.objects.get(pk=7), reason='late'\". For a view or an application: 'POST "
-            "/pay card=1'. For a command, its command line. May be given more than once.",
+            help='How to call the checked code. For a function, its arguments in Python: "Order.objects.get(pk=7), '
+            "reason='late'\". For a view or a web application, a request: 'POST /pay card=1'. For a command, its command "
+            "line. Can be repeated.",
         ),
     ] = None,
     answers: Annotated[
@@ -45,59 +46,82 @@ def check(
         typer.Option(
             "--answer",
             metavar="'URL STATUS BODY'",
-            help="What a server answers to a function, with any headers as Name:value before the body. "
-            "May be given more than once.",
+            help="The response that the checked function receives for an HTTP request to this URL. Write any headers as "
+            "Name:value before the body. Can be repeated.",
         ),
     ] = None,
     then: Annotated[
-        str | None, typer.Option(metavar="MODULE:FUNCTION", help="Runs an hour after a function's calls, such as a sweeper.")
+        str | None,
+        typer.Option(
+            metavar="MODULE:FUNCTION",
+            help="A function to run one simulated hour after the checked calls, such as a periodic cleanup task.",
+        ),
     ] = None,
     within: Annotated[
         str | None,
-        typer.Option(metavar="MODULE:FUNCTION", help="Makes the context of each call, such as 'main:app.app_context()'."),
+        typer.Option(
+            metavar="MODULE:FUNCTION",
+            help="A function that returns the context manager in which each call runs, such as 'main:app.app_context()'.",
+        ),
     ] = None,
-    user: Annotated[str | None, typer.Option(metavar="NAME", help="Django's user who is logged in.")] = None,
+    user: Annotated[str | None, typer.Option(metavar="NAME", help="Send the requests as this logged-in Django user.")] = None,
     ignore: Annotated[
         list[str] | None,
         typer.Option(
             metavar="NAME",
-            help="A table, column, call or path that may differ: orders.attempts, send_mail. May be given more than once.",
+            help="Ignore differences in this table, column, external call or path, such as orders.attempts or send_mail. Can "
+            "be repeated.",
         ),
     ] = None,
     repeat_is_new: Annotated[
-        bool, typer.Option("--repeat-is-new", help="Each call of a function is a new request, and may take effect again.")
+        bool,
+        typer.Option(
+            "--repeat-is-new", help="Treat each repeated call of the function as a new request that may take effect again."
+        ),
     ] = False,
-    baseline: Annotated[Path | None, typer.Option(metavar="FILE", help="The accepted harms, which are no findings.")] = None,
+    baseline: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", help="A file of accepted harms (wrong outcomes), which are not reported as findings."),
+    ] = None,
     accept: Annotated[
         list[str] | None,
         typer.Option(
             metavar="'HARM: REASON'",
-            help="Add the harms that begin with these words, or 'all', to the baseline. May be given more than once.",
+            help="Add the harms that begin with these words to the baseline. 'all' matches every harm. Can be repeated.",
         ),
     ] = None,
     prune: Annotated[bool, typer.Option("--prune", help="Remove the harms that no longer occur from the baseline.")] = False,
-    depth: Annotated[int, typer.Option(min=1, max=2, help="2: pairs of faults as well.")] = 1,
-    budget: Annotated[int, typer.Option(min=3, max=10_000_000, help="Runs of each case, at most.")] = BUDGET,
-    seed: Annotated[int, typer.Option(help="The same seed gives the same story.")] = 0,
+    depth: Annotated[int, typer.Option(min=1, max=2, help="1 injects one fault per run. 2 also injects pairs of faults.")] = 1,
+    budget: Annotated[int, typer.Option(min=3, max=10_000_000, help="The maximum number of runs for each case.")] = BUDGET,
+    seed: Annotated[int, typer.Option(help="The random seed. The same seed reproduces the same timeline.")] = 0,
     database: Annotated[
         str | None,
         typer.Option(
             metavar="URL",
-            help="PostgreSQL: left alone, a scratch database is made on its server. SQLite: overwritten. "
-            "[default: the services' own PostgreSQL, else SQLite in memory]",
+            help="The database for the cases. A PostgreSQL database is not changed: the check creates a scratch database on "
+            "the same server. A SQLite database is overwritten. [default: the services' PostgreSQL server if they use "
+            "one, otherwise SQLite in memory]",
         ),
     ] = None,
-    full: Annotated[bool, typer.Option("--full-story", help="Print every step of a story, and not only 15 lines.")] = False,
-    junit: Annotated[Path | None, typer.Option(metavar="FILE", help="Write a JUnit report as well.")] = None,
-    html: Annotated[Path | None, typer.Option(metavar="FILE", help="Write a page with the timelines drawn as well.")] = None,
+    full: Annotated[
+        bool, typer.Option("--full-story", help="Print every step of a finding's timeline, instead of at most 15 lines.")
+    ] = False,
+    junit: Annotated[Path | None, typer.Option(metavar="FILE", help="Also write a JUnit report to this file.")] = None,
+    html: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Also write an HTML report with timeline diagrams to this file.")
+    ] = None,
     json: Json = False,
 ) -> None:
-    """Run your code with a crash, an error, a duplicate or a race at every point where there can be one, and compare how it
-    ends. What it prints is not shown, since it runs many times.
+    """Test your code against crashes, errors, duplicates and races.
 
-    APP is code as it is, such as tasks:charge_order, shop.models:Order.pay, manage.py:remind or 'main:create_app()', or an
-    application whose cases are marked with @bothends.explorer.case. Exit 1 where something is found, 2 where there is no
-    case, and 3 where nothing is found but something could not be checked.
+    The check injects a fault at every point where one can occur, and compares each outcome with that of a run without faults.
+    Your code runs many times, so its own output is hidden.
+
+    APP is either existing code, such as tasks:charge_order, shop.models:Order.pay, manage.py:remind or 'main:create_app()', or
+    a bothends application with cases that are marked with @bothends.explorer.case.
+
+    Exits with status 1 if there are findings, 2 if there is no case to check, and 3 if there are no findings but something
+    could not be checked.
     """
     from bothends.base.config.resolving import app_name
     from bothends.explorer.check_targets import CheckTargetResolver
@@ -116,13 +140,17 @@ def check(
     if (named := names.code(name, calls or [])) is None:
         if calls or answers or then or within or user:
             raise output.CliUsageError(
-                f"--call, --answer, --then, --within and --user are for a function; write {name.partition(':')[0]}:NAME"
+                "--call, --answer, --then, --within and --user apply only when a function is checked; name the function "
+                f"as {name.partition(':')[0]}:NAME"
             )
         if repeat_is_new:
-            raise output.CliUsageError("--repeat-is-new is for a function, since no copy of a message is new; leave it out")
+            raise output.CliUsageError(
+                "--repeat-is-new applies only to a function, because a duplicate message is never a new request; omit the "
+                "option"
+            )
         checks = _checks_for_cases(name, cases or [], {**options, "database": database})
     elif cases or database:
-        raise output.CliUsageError("a function starts from the database that it connects to; leave out --case and --database")
+        raise output.CliUsageError("a function is checked against the database that it connects to; omit --case and --database")
     else:
         options["repeat_is_new"] = repeat_is_new
         caller = names.caller(named, calls or [], user, within)
@@ -201,7 +229,7 @@ def _chosen(checks: Sequence[tuple[str, Callable[[], Report]]], names: Sequence[
     """Returns the checks of the named cases and sagas, or all."""
     by_name = dict(checks)
     if unknown := [name for name in names if name not in by_name]:
-        raise output.CliUsageError(f"there is no case {unknown[0]!r}; there is {', '.join(by_name)}")
+        raise output.CliUsageError(f"there is no case {unknown[0]!r}; choose one of: {', '.join(by_name)}")
     return [run_check for name, run_check in checks if not names or name in names]
 
 

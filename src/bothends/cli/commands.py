@@ -28,8 +28,8 @@ from bothends.stores.migration_files import newest
 EXIT_FAILED, EXIT_WRONG_USE, EXIT_INTERRUPTED = 1, 2, 130
 
 _EXTRA = re.compile(r"unexpected extra argument\S* \(([^\s)]+)")
-_DEFAULT_FIXES = {Blame.BROKER: "see that the broker is up, and that `bothends config` shows the right URL"}
-_RIGHTS = "see that `bothends config` shows the right user, and that the broker grants it this right"
+_DEFAULT_FIXES = {Blame.BROKER: "check that the broker is running, and that `bothends config` shows the right URL"}
+_RIGHTS = "check that `bothends config` shows the right user, and that the broker grants that user this permission"
 _COMMANDS = {
     "relay": "processes",
     "work": "processes",
@@ -50,18 +50,18 @@ _COMMANDS = {
     "plan": "doctor",
 }
 _GROUPS = {
-    "dead": "Dead letters: messages that were given up.",
-    "keys": "Keys that wait: retrying, or held behind a dead letter.",
-    "scheduled": "Timers and delayed events: list, cancel, run now.",
-    "sagas": "The instances of sagas: list, show, abort, resolve, check.",
-    "limits": "Limits on how often and how many at once handlers run.",
-    "missing": "Events that were published and never arrived.",
-    "outbox": "Published events that the outbox keeps.",
-    "consumers": "The consumers: which have run, pause, resume, reset, forget.",
-    "requests": "Requests that services have sent with ask, and their replies.",
-    "topics": "The topics that the application uses.",
-    "contracts": "The schemas of the events, as files in your repository.",
-    "schema": "The tables of bothends in the services' databases.",
+    "dead": "Manage dead letters: messages that failed permanently.",
+    "keys": "Manage ordering keys whose messages are waiting.",
+    "scheduled": "List, cancel or run timers and delayed events.",
+    "sagas": "Inspect, abort and repair saga instances.",
+    "limits": "Show or override rate and concurrency limits.",
+    "missing": "Manage events that were published but never arrived.",
+    "outbox": "Resend published events that the outbox has retained.",
+    "consumers": "List, pause, resume, reset or remove consumers.",
+    "requests": "Show requests that were sent with ask(), and their replies.",
+    "topics": "Check, create or delete the application's topics.",
+    "contracts": "Store event schemas as files, and find breaking changes.",
+    "schema": "Create, upgrade or inspect the bothends tables.",
 }
 _GROUP_MODULES = {"scheduled": "timers", "missing": "lost_events.missing", "outbox": "lost_events.outbox"}
 """The modules that are named after a feature. Every other group has a module of its own name."""
@@ -97,8 +97,9 @@ def build(arguments: Sequence[str] = ()) -> typer.Typer:
         add_completion=True,
         pretty_exceptions_enable=False,
         rich_markup_mode=None,
-        help="Reliable events between services: a change and its event commit together, every event arrives at least once, "
-        "and its effect in your database happens once.",
+        help="Reliable events between services, with a transactional outbox and an inbox. A database change and its event "
+        "commit together, every event is delivered at least once, and it takes effect in the consumer's database "
+        "only once.",
     )
     app.callback()(_options)
     for verb, module in _COMMANDS.items():
@@ -118,8 +119,10 @@ def _version(asked: bool) -> None:
 
 
 def _options(
-    debug: bool = typer.Option(False, "--debug", help="Show tracebacks."),
-    version: bool = typer.Option(False, "--version", help="Show version and formats.", is_eager=True, callback=_version),
+    debug: bool = typer.Option(False, "--debug", help="Show the traceback of an error."),
+    version: bool = typer.Option(
+        False, "--version", help="Show the versions of bothends and of its storage formats.", is_eager=True, callback=_version
+    ),
 ) -> None:
     """Defines the global options. ``execute`` has already read them, since they also apply to errors in the arguments."""
 
@@ -135,7 +138,7 @@ def execute(arguments: list[str], early: list[SpareProcess]) -> int:
     except typer.Exit as error:
         return error.exit_code
     except (typer.Abort, KeyboardInterrupt):
-        complain("interrupted: nothing more was done")
+        complain("the command was interrupted before it finished")
         return EXIT_INTERRUPTED
     except BrokenPipeError:  # the reader, such as `head`, has closed the pipe
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
@@ -176,13 +179,16 @@ def _told(error: Exception, app: str | None, *, migrates: bool) -> int:
         return EXIT_FAILED if error.blame in (Blame.DATABASE, Blame.BROKER, Blame.TOPIC) else EXIT_WRONG_USE
     from bothends.stores.faults import sqlstate_of
 
-    fix = "run it with --debug to see where"
+    fix = "add --debug before the command name to see the traceback"
     if isinstance(error, ImportError):
         complain(f"the application cannot be imported: {error}", fix)
         return EXIT_WRONG_USE
     if sqlstate_of(error) == "42501":  # insufficient privilege
-        fix = "`bothends schema sql --grants relay=ROLE` prints the rights that a role needs; run them as the tables' owner"
-        fix = "run it as the tables' owner, or as a role that may create them" if migrates else fix
+        fix = (
+            "`bothends schema sql --grants relay=ROLE` prints the GRANT statements that a role needs; run them as the owner "
+            "of the tables"
+        )
+        fix = "run this command as the owner of the tables, or as a role that may create them" if migrates else fix
     complain(f"{type(error).__name__}: {error}", copyable(fix, app))
     return EXIT_FAILED
 
@@ -199,7 +205,7 @@ def _print_usage_error(error: Exception) -> int | None:
     if type(error).__name__ == "NoArgsIsHelpError":
         print(message, file=sys.stderr)
     else:
-        used = f"`{context.command_path if context else 'bothends'} --help` shows how it is used"
+        used = f"`{context.command_path if context else 'bothends'} --help` shows the usage"
         complain(message, _app_option_hint(message, context) or used)
     return EXIT_WRONG_USE
 

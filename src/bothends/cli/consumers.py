@@ -29,23 +29,29 @@ from bothends.stores.operations.dropped_rows import extent
 
 app = typer.Typer(no_args_is_help=True)
 
-Name = Annotated[str, typer.Argument(metavar="CONSUMER", help="service.consumer")]
+Name = Annotated[str, typer.Argument(metavar="CONSUMER", help="The consumer's name, as service.consumer.")]
 
 
 def drop_(
     consumer: Name,
     value: Annotated[
-        str | None, typer.Option("--value", help="Only messages with this value of by= in a Limit or Retry.")
+        str | None, typer.Option("--value", help="Drop only the messages for which the by= of a Limit or Retry has this value.")
     ] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only print what would be dropped and left.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show what would be dropped and what would remain, and change nothing.")
+    ] = False,
     app_: AppOption = None,
     by: By = None,
     reason: Reason = "",
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Drop the messages that wait in the database and have not begun, such as a backlog behind a limit or an outage. Their
-    callers are told. Messages that have begun and the undos of sagas stay, and are listed. Workers may keep running."""
+    """Drop a consumer's backlog of waiting messages.
+
+    This drops the messages that wait in the database and whose handler has not started, for example because of a limit or an
+    outage. The caller of a dropped request receives a failure reply. Messages whose handler has started and saga compensations
+    are kept and listed. Workers can keep running.
+    """
     with console(app_) as app_console:
         service, name = of_worker(app_console, consumer)
         drop = ParkedMessageDropper(app_console.database(service), name, receiver := receiver_of(app_console, name), value)
@@ -54,7 +60,7 @@ def drop_(
         matched = Counter(use.limit for use in drop.matches.elements())
         if report.dropped and not dry_run:
             where = "".join(f", {count} by {limit}" for limit, count in matched.items()) if len(matched) > 1 else ""
-            ask(f"Drop {amount(report.dropped, 'message')} of {name} for good{where}?", yes)
+            ask(f"Permanently drop {amount(report.dropped, 'message')} of {name}{where}?", yes)
             with progress("dropping", drop.parked) as advance:
                 report = drop.run(report, actor(by, reason), advance)
         can_reset = not json and app_console.has_positions(service) and bool(receiver and receiver.declared.topics)
@@ -75,8 +81,11 @@ def drop_(
 
 @app.command("list")
 def list_(app_: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
-    """List the consumers that have run: topics, first start, owner, whether they are paused, and the approximate number of
-    processed messages. Workers add to that number each second, so a killed worker's last second is missing."""
+    """List the consumers that have run.
+
+    The list shows each consumer's owner, topics and first start, whether it is paused, and how many messages it has processed.
+    That number is approximate: workers update it once a second, so it omits the last second of a killed worker.
+    """
     rows: list[dict[str, Any]] = []
     with console(app_) as app_console:
         names = [declared.name for declared in app_console.app.chosen(service)]
@@ -93,7 +102,10 @@ def list_(app_: AppOption = None, service: ServiceOption = None, json: Json = Fa
 def pause_(
     consumer: Name, app_: AppOption = None, by: By = None, reason: Reason = "", yes: Yes = False, json: Json = False
 ) -> None:
-    """Stop taking new messages, on every worker, within a second or two. Messages that are being handled are finished."""
+    """Pause a consumer on all workers.
+
+    The workers stop taking new messages within a second or two. Handlers that are already running finish normally.
+    """
     _set_paused(consumer, True, app_, by, reason, yes, json)
 
 
@@ -101,7 +113,10 @@ def pause_(
 def resume_(
     consumer: Name, app_: AppOption = None, by: By = None, reason: Reason = "", yes: Yes = False, json: Json = False
 ) -> None:
-    """Let a paused consumer go on. If it waits for an unavailable system, try that now."""
+    """Resume a paused consumer.
+
+    If the consumer is waiting for an unavailable external system, it tries that system again immediately.
+    """
     _set_paused(consumer, False, app_, by, reason, yes, json)
 
 
@@ -109,11 +124,14 @@ def resume_(
 def detach_(
     app_: AppOption = None, service: ServiceOption = None, by: By = None, reason: Reason = "", yes: Yes = False
 ) -> None:
-    """Declare that this database is a copy, made with its whole server or disk (a snapshot). Give the copy a group_prefix
-    too: its consumers then have groups of their own, and take no events from the original."""
+    """Mark this database as a copy of another database.
+
+    Use this command after you copy a whole server or disk, for example from a snapshot. Also set a group_prefix for the copy,
+    so that its consumers have their own consumer groups and do not take events away from the original.
+    """
     with console(app_) as app_console:
         database, _ = app_console.place(None, service, "consumers detach")
-        ask(f"Is {mask(database.store.url)} a copy, whose original goes on?", yes)
+        ask(f"Is {mask(database.store.url)} a copy of a database that is still in use?", yes)
         database.transact(lambda: operations.detach(database.store.admin, database.name, actor(by, reason)))
     say("detached; set group_prefix (BOTHENDS_GROUP_PREFIX) before you start workers")
 
@@ -126,17 +144,29 @@ def forget_(
     reason: Reason = "",
     yes: Yes = False,
     json: Json = False,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only print what would be removed.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be removed, and change nothing.")] = False,
     unhandled: Annotated[
-        bool, typer.Option("--unhandled", help="Also if it has parked, dead or scheduled work, which will never be handled.")
+        bool,
+        typer.Option(
+            "--unhandled",
+            help="Remove the consumer even if it has parked messages, dead letters or scheduled work. They will never be "
+            "handled.",
+        ),
     ] = False,
     adopt: Annotated[
         bool,
-        typer.Option("--adopt", help="After a restore or pg_upgrade: delete the group although it is the former database's."),
+        typer.Option(
+            "--adopt",
+            help="Delete the consumer group even though it belongs to the previous database. Use this after a restore or "
+            "pg_upgrade.",
+        ),
     ] = False,
 ) -> None:
-    """Remove a consumer that the code no longer declares: inbox, parked messages, dead letters, records of effects, and its
-    consumer group with the positions. Events that it emitted and the audit stay. Stop its workers first."""
+    """Remove a consumer that the code no longer declares.
+
+    This deletes the consumer's inbox rows, parked messages, dead letters and records of external calls, and its consumer group
+    with the offsets. The events that it emitted and the audit log are kept. Stop the consumer's workers first.
+    """
     with console(app_) as app_console:
         service, row = operations.forgettable(app_console, consumer)
         name, group = (consumer, consumer) if row is None else (row.name, row.group)
@@ -155,7 +185,7 @@ def forget_(
         report = {"consumer": name, "group": group, **counts}
         stays = f"the group {group} stays at the broker, since it belongs to another database"
         if queued is None:
-            report["stays"] = f"{stays}; if this one has replaced that, add --adopt"
+            report["stays"] = f"{stays}; if this database has replaced the other one, add --adopt"
         refusal = operations.unhandled_work(name, counts, owed) if counts and not unhandled else None
         if dry_run:
             report["refusal"] = refusal and hint(refusal)
@@ -167,7 +197,7 @@ def forget_(
         if refusal:
             raise OperatorCommandRefused(refusal)
         loop = row is not None and row.loop
-        warning = "If code still calls inbox.add with this name, copies will take effect again. " if loop else ""
+        warning = "If code still calls inbox.add with this name, duplicates will take effect again. " if loop else ""
         warning += f"Note: {report['stays']}. " if queued is None else ""
         ask(f"{warning}Forget {name}" + "".join(f", {count} {kind}" for kind, count in counts.items() if count) + "?", yes)
         # Leave the broker alone in three cases: a job reads no topic, the group of an application's own consumer loop belongs
@@ -201,18 +231,28 @@ def _set_paused(consumer: str, paused: bool, app_: str | None, by: str | None, r
 @app.command("reset")
 def reset_(
     consumer: Name,
-    to: Annotated[str, typer.Option("--to", metavar="earliest|latest|TIME|OFFSET", help="Where it goes on reading.")],
-    topic: Annotated[str | None, typer.Option("--topic", help="Only this topic.")] = None,
-    partition: Annotated[int | None, typer.Option("--partition", min=0, help="Only this partition.")] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only print what would be handled again or skipped.")] = False,
+    to: Annotated[
+        str,
+        typer.Option(
+            "--to", metavar="earliest|latest|TIME|OFFSET", help="The position from which the consumer continues to read."
+        ),
+    ],
+    topic: Annotated[str | None, typer.Option("--topic", help="Reset only this topic.")] = None,
+    partition: Annotated[int | None, typer.Option("--partition", min=0, help="Reset only this partition.")] = None,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show what would be handled again or skipped, and change nothing.")
+    ] = False,
     app_: AppOption = None,
     by: By = None,
     reason: Reason = "",
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Set the position from which a consumer goes on. Stop its workers first. Messages that its inbox has are not handled
-    again: they are dropped as copies."""
+    """Move a consumer's read position (offset).
+
+    Stop the consumer's workers first. Messages that are already in its inbox are dropped as duplicates, and are not handled
+    again.
+    """
     start = resets.target(to)
     with console(app_) as app_console:
         service, name = operations.of_worker(app_console, consumer)
@@ -225,7 +265,10 @@ def reset_(
         summary = _reset_effect(moves, effect)
         parked, _ = database.ask(extent(database.store.admin, row.id))
         if has_foreign_positions(app_console, service, row):
-            summary += f"; the group {row.group} belongs to another database: in a copy, this moves the original's position"
+            summary += (
+                f"; the group {row.group} belongs to another database: if this database is a copy, the reset also moves the "
+                "position of the original"
+            )
         if moves and not dry_run:
             ask(f"{name}: {summary}. Set the position?", yes)
             resets.reset(database, broker, row, moves, actor(by, reason), start)
@@ -234,12 +277,15 @@ def reset_(
         as_json(report | {"parked": parked, "dry_run": dry_run})
         return
     rows = [[*move.lag[:3], move.to] for move in moves]
-    table(("topic", "partition", "position", "to"), rows, empty=f"{name} stands there already")
+    table(("topic", "partition", "position", "to"), rows, empty=f"{name} is already at that position")
     if moves:
         say(summary + ("; nothing was changed" if dry_run else ""))
     if parked:
         waiting = amount(parked, "message waits", "messages wait")
-        say(f"{waiting} in the database, and will still run; `bothends consumers drop {name}` drops those that have not begun")
+        say(
+            f"{waiting} in the database, and will still run; `bothends consumers drop {name}` drops the messages whose "
+            "handler has not started"
+        )
 
 
 app.command("drop")(drop_)
@@ -248,14 +294,14 @@ app.command("drop")(drop_)
 def _reset_effect(moves: Sequence[resets.PartitionOffsetChange], effect: resets.OffsetResetPreview) -> str:
     parts = [amount(effect.again, "message") + " will be handled (not in the inbox)"]
     if effect.forgotten:
-        parts.append(f"of which the inbox may have forgotten {effect.forgotten}, whose effects would happen again")
+        parts.append(f"of which {effect.forgotten} may have been purged from the inbox and would take effect again")
     if effect.doubtful:
-        parts.append(f"{effect.doubtful} made dead letters, since the inbox may have forgotten them")
+        parts.append(f"{effect.doubtful} turned into dead letters because they may have been purged from the inbox")
     if effect.dropped:
-        parts.append(f"{effect.dropped} dropped as copies")
+        parts.append(f"{effect.dropped} dropped as duplicates")
     if effect.skipped:
         parts.append(f"{effect.skipped} skipped, and never handled")
     if effect.ignored:
-        parts.append(f"{effect.ignored} ignored for want of a handler")
-    more = "" if effect.whole else f" (of the first {resets.LOOKED_AT_MAX} that were looked at)"
+        parts.append(f"{effect.ignored} ignored because no handler matches")
+    more = "" if effect.whole else f" (only the first {resets.LOOKED_AT_MAX} records were counted)"
     return f"{amount(len(moves), 'partition')}: {', '.join(parts)}{more}"

@@ -18,7 +18,11 @@ app = typer.Typer(no_args_is_help=True, rich_markup_mode=None)
 Folder = Annotated[Path, typer.Option("--dir", help="The folder with this application's contract files.")]
 CompatOption = Annotated[
     SchemaCompatibilityMode,
-    typer.Option("--compat", help="backward: new code reads old messages. forward: old code reads new messages. full: both."),
+    typer.Option(
+        "--compat",
+        help="The required compatibility. backward: new code can read old messages. forward: old code can read new "
+        "messages. full: both.",
+    ),
 ]
 
 
@@ -30,7 +34,10 @@ def write(
     compat: CompatOption = SchemaCompatibilityMode.FULL,
     json: Json = False,
 ) -> None:
-    """Write a JSON Schema file for each version of each event. Writes nothing if a change is incompatible."""
+    """Write a JSON Schema file for each version of each event.
+
+    Nothing is written if a change is incompatible.
+    """
     for contract in _outdated(app or app_option, folder, compat, json):
         folder.mkdir(parents=True, exist_ok=True)
         contract.path.write_text(contract.text, encoding="utf-8")
@@ -44,7 +51,10 @@ def check(
     compat: CompatOption = SchemaCompatibilityMode.FULL,
     json: Json = False,
 ) -> None:
-    """Compare the events with their files. Exit status 1 if a change is incompatible, or a file is out of date."""
+    """Compare the event classes with their contract files.
+
+    Exits with status 1 if a change is incompatible or a file is out of date.
+    """
     if _outdated(app or app_option, folder, compat, json):
         fix = f"run `bothends contracts write --dir {shlex.quote(str(folder))} --compat {compat}`, and commit the files"
         complain("the changes are compatible, but the files are out of date", copyable(fix, app or app_option))

@@ -46,22 +46,39 @@ from bothends.stores.steps import Steps
 
 app = typer.Typer(no_args_is_help=True)
 
-ConsumerOption = Annotated[str | None, typer.Option("--consumer", help="service.consumer")]
-OutboxOption = Annotated[bool, typer.Option("--outbox", help="Events that the broker refused.")]
-Ids = Annotated[list[int] | None, typer.Argument(metavar="[ID]...")]
-Fingerprint = Annotated[str | None, typer.Option("--fingerprint", help="Its beginning is enough.")]
-Why = Annotated[str | None, typer.Option("--dead-reason", help="The reason of the dead letter, as listed.")]
-Name = Annotated[str | None, typer.Option("--name", metavar="NAME", help="The dotted name of a task, or the type of an event.")]
-Older = Annotated[float | None, duration_option("--older-than", "Time since it died")]
-Limit = Annotated[int, typer.Option("--limit", min=1, max=LIST_MAX, help="At most this many.")]
-Cause = Annotated[str, typer.Argument(metavar="FINGERPRINT", help="Its beginning is enough.")]
+ConsumerOption = Annotated[str | None, typer.Option("--consumer", help="Select this consumer, named as service.consumer.")]
+OutboxOption = Annotated[
+    bool, typer.Option("--outbox", help="Select outbox events that the broker rejected, instead of a consumer's messages.")
+]
+Ids = Annotated[list[int] | None, typer.Argument(metavar="[ID]...", help="IDs from `bothends dead list`.")]
+Fingerprint = Annotated[
+    str | None,
+    typer.Option("--fingerprint", help="The fingerprint that identifies dead letters with the same cause. A prefix is enough."),
+]
+Why = Annotated[str | None, typer.Option("--dead-reason", help="Select dead letters with this reason, such as handler_error.")]
+Name = Annotated[
+    str | None, typer.Option("--name", metavar="NAME", help="Select dead letters with this event type or dotted task name.")
+]
+Older = Annotated[float | None, duration_option("--older-than", "Select dead letters that are older than this")]
+Limit = Annotated[int, typer.Option("--limit", min=1, max=LIST_MAX, help="The maximum number of entries.")]
+Cause = Annotated[
+    str,
+    typer.Argument(
+        metavar="FINGERPRINT", help="The fingerprint that identifies dead letters with the same cause. A prefix is enough."
+    ),
+]
 _CAUSES_SHOWN = 5
 """Largest number of a database's causes that are offered when a fingerprint matches several."""
 
 
 @app.command("list")
 def list_(
-    group: Annotated[str | None, typer.Option("--group", help="fingerprint: one line per kind.")] = None,
+    group: Annotated[
+        str | None,
+        typer.Option(
+            "--group", help="With `--group fingerprint`, show one entry for each group of dead letters with the same cause."
+        ),
+    ] = None,
     consumer: ConsumerOption = None,
     outbox_: OutboxOption = False,
     fingerprint: Fingerprint = None,
@@ -73,9 +90,12 @@ def list_(
     service: ServiceOption = None,
     json: Json = False,
 ) -> None:
-    """List open dead letters of the application's consumers, in the order in which their messages first failed."""
+    """List open dead letters.
+
+    A dead letter is a message that is no longer retried. The list is in the order in which the messages first failed.
+    """
     if group not in (None, "fingerprint"):
-        raise CliUsageError("--group takes: fingerprint")
+        raise CliUsageError("--group accepts only the value fingerprint")
     lists: list[list[dict[str, Any]]] = []
     with console(app_) as app_console:
         for database, name in app_console.places_of_letters(consumer, service):
@@ -120,7 +140,9 @@ def _dead_events(
     database: AdminDatabase, wanted: DeadLetterFilter, limit: int, *, discarded: bool = True
 ) -> list[dict[str, Any]]:
     if wanted.fingerprint is not None:
-        raise CliUsageError("events in the outbox have no fingerprint; give numbers, --name, --dead-reason or --older-than")
+        raise CliUsageError(
+            "events in the outbox have no fingerprint; select them with their numbers, --name, --dead-reason or --older-than"
+        )
     return database.ask(
         outbox.dead(
             database.store.admin,
@@ -136,13 +158,16 @@ def _dead_events(
 
 @app.command("show")
 def show_(
-    id_: Annotated[int, typer.Argument(metavar="ID")],
+    id_: Annotated[int, typer.Argument(metavar="ID", help="An ID from `bothends dead list`.")],
     consumer: ConsumerOption = None,
     app_: AppOption = None,
     service: ServiceOption = None,
     json: Json = False,
 ) -> None:
-    """Show everything about one dead letter: bytes, headers, attempts, effects, and what operators did."""
+    """Show the details of one dead letter.
+
+    The output includes the body, headers, failed attempts, external calls and audit trail.
+    """
     with console(app_) as app_console:
         database, shown = _find_dead_letter([database for database, _ in app_console.places_of_letters(consumer, service)], id_)
         declared, foreign = app_console.declared(shown["consumer"]), not app_console.declares(database, shown["consumer"])
@@ -179,19 +204,36 @@ def redrive_(
     older: Older = None,
     called: Name = None,
     outbox_: OutboxOption = False,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only print how many are ready, overtaken or refused.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show how many dead letters are ready, overtaken or refused, and change nothing.")
+    ] = False,
     skip_overtaken: Annotated[
         bool,
-        typer.Option("--skip-overtaken", help="Leave out those of which later events of the same key were already handled."),
+        typer.Option(
+            "--skip-overtaken", help="Skip a dead letter if newer events with the same key have already been handled."
+        ),
     ] = False,
-    rate: Annotated[float | None, typer.Option("--rate", min=0.001, max=10_000, help="At most so many per second.")] = None,
-    stop_after_failures: Annotated[
-        int | None, typer.Option("--stop-after-failures", min=1, help="Stop when this many are dead again.")
+    rate: Annotated[
+        float | None,
+        typer.Option("--rate", min=0.001, max=10_000, help="The maximum number of dead letters to redrive per second."),
     ] = None,
-    wait: Annotated[bool, typer.Option("--wait", help="Until each has been handled, or is dead again.")] = False,
-    wait_timeout: Annotated[float, duration_option("--wait-timeout", "How long to wait", 1, 86_400)] = 3600,
-    detach: Annotated[bool, typer.Option("--detach", help="Start the redrive job and return; workers run it.")] = False,
-    effect: Annotated[list[str] | None, typer.Option("--effect", help="NAME=repeat | NAME=not-done | NAME=done:JSON")] = None,
+    stop_after_failures: Annotated[
+        int | None,
+        typer.Option("--stop-after-failures", min=1, help="Stop after this many messages have become dead letters again."),
+    ] = None,
+    wait: Annotated[
+        bool, typer.Option("--wait", help="Wait until each message has been handled or has become a dead letter again.")
+    ] = False,
+    wait_timeout: Annotated[float, duration_option("--wait-timeout", "The time limit for --wait", 1, 86_400)] = 3600,
+    detach: Annotated[bool, typer.Option("--detach", help="Start the redrive job and exit. The workers run the job.")] = False,
+    effect: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--effect",
+            help="Resolve the external call NAME, whose outcome is unknown. NAME=not-done: the call did not take effect. "
+            "NAME=done:JSON: it took effect and returned this value. NAME=repeat: it is safe to repeat. Can be repeated.",
+        ),
+    ] = None,
     limit: Limit = LIST_MAX,
     app_: AppOption = None,
     service: ServiceOption = None,
@@ -200,13 +242,16 @@ def redrive_(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Run dead letters again, each before the messages of its key that wait."""
+    """Run dead letters through their handlers again.
+
+    Each redriven message runs before any waiting messages with the same key.
+    """
     if wait and detach:
-        raise CliUsageError("--wait and --detach contradict each other; give one of them")
+        raise CliUsageError("--wait and --detach cannot be combined; use only one of them")
     if outbox_ and (consumer or wait or rate or effect or skip_overtaken or stop_after_failures):
         raise CliUsageError(
             "--consumer, --wait, --rate, --effect, --skip-overtaken and --stop-after-failures apply only to dead letters; "
-            "leave them out with --outbox"
+            "omit them when you use --outbox"
         )
     wanted = DeadLetterFilter(
         ids=ids or (),
@@ -218,8 +263,8 @@ def redrive_(
     )
     if consumer is None and not wanted.narrow() and not outbox_:
         raise CliUsageError(
-            "no dead letters are selected; give numbers, --consumer, --fingerprint, --name, --dead-reason, --older-than "
-            "or --outbox"
+            "no dead letters are selected; pass their IDs, or use --consumer, --fingerprint, --name, --dead-reason, "
+            "--older-than or --outbox"
         )
     with console(app_) as app_console:
         if outbox_:
@@ -279,19 +324,22 @@ def jobs_(app_: AppOption = None, service: ServiceOption = None, json: Json = Fa
         empty="no redrive jobs",
     )
     if any(row["unattended"] for row in rows):
-        say(copyable("no worker is running them; start `bothends work`", app_))
+        say(copyable("no worker is running the unfinished redrive jobs; start `bothends work`", app_))
 
 
 @app.command("cancel")
 def cancel_(
-    job: Annotated[int, typer.Argument(metavar="JOB", min=1, max=2**62)],
+    job: Annotated[int, typer.Argument(metavar="JOB", min=1, max=2**62, help="An ID from `bothends dead jobs`.")],
     app_: AppOption = None,
     service: ServiceOption = None,
     by: By = None,
     reason: Reason = "",
     json: Json = False,
 ) -> None:
-    """End a redrive job. Dead letters that it has not redriven yet stay open."""
+    """Cancel a redrive job.
+
+    The dead letters that the job has not redriven yet stay open.
+    """
     with console(app_) as app_console:
         database, _ = app_console.place(None, service, "the number of a redrive job")
         database.transact(partial(redrive_jobs.cancel, database.store.admin, job, actor(by, reason)))
@@ -305,15 +353,22 @@ def cancel_(
 @app.command("hold")
 def hold_(
     fingerprint: Cause,
-    until: Annotated[str, typer.Option("--until", help="30m, 12h, 3d, or a date or time in UTC.")],
-    reason: Annotated[str, typer.Option("--reason", help="Why they can wait. Shown with the cause.")],
+    until: Annotated[
+        str, typer.Option("--until", help="When the hold ends: a duration such as 30m, 12h or 3d, or a date or time in UTC.")
+    ],
+    reason: Annotated[
+        str, typer.Option("--reason", help="Why these dead letters can wait. The note is shown next to the group.")
+    ],
     consumer: ConsumerOption = None,
     app_: AppOption = None,
     service: ServiceOption = None,
     by: By = None,
     json: Json = False,
 ) -> None:
-    """Put a cause on hold: its dead letters are still counted, but left out of health and alerts."""
+    """Mute the alerts for dead letters with the same cause.
+
+    While the fingerprint is on hold, its dead letters are still counted, but `bothends health` and alerts ignore them.
+    """
     end = causes.until_of(until)
     with console(app_) as app_console:
         database, name, full_fingerprint = _find_cause(app_console, fingerprint, consumer, service)
@@ -321,7 +376,7 @@ def hold_(
     if json:
         as_json({"consumer": name, "fingerprint": full_fingerprint, "until": end.isoformat()})
     else:
-        say(f"cause {full_fingerprint} of {name} is on hold until {end:%Y-%m-%d %H:%M %Z}")
+        say(f"fingerprint {full_fingerprint} of {name} is on hold until {end:%Y-%m-%d %H:%M %Z}")
 
 
 @app.command("release")
@@ -334,14 +389,14 @@ def release_(
     reason: Reason = "",
     json: Json = False,
 ) -> None:
-    """End the hold of a cause early."""
+    """End a hold early, so that its dead letters raise alerts again."""
     with console(app_) as app_console:
         database, name, full_fingerprint = _find_cause(app_console, fingerprint, consumer, service)
         ended = database.transact(partial(causes.release, database.store.admin, name, full_fingerprint, actor(by, reason)))
     if json:
         as_json({"consumer": name, "fingerprint": full_fingerprint, "released": ended})
     else:
-        say(f"cause {full_fingerprint} of {name} {'is no longer' if ended else 'was not'} on hold")
+        say(f"fingerprint {full_fingerprint} of {name} {'is no longer' if ended else 'was not'} on hold")
 
 
 def _find_cause(
@@ -357,19 +412,22 @@ def _find_cause(
         matches += [(database, row["consumer"], row["fingerprint"]) for row in rows]
     if not matches:
         raise OperatorTargetNotFound(
-            f"no dead letter has the fingerprint {fingerprint}; `bothends dead list --group fingerprint` shows them"
+            f"no dead letter has the fingerprint {fingerprint}; `bothends dead list --group fingerprint` lists the fingerprints"
         )
     if len(matches) > 1:
         choices = ", ".join(f"{whole} --consumer {name}" for _, name, whole in matches)
-        raise CliUsageError(f"several causes match; write one of: {choices}")
+        raise CliUsageError(f"several groups of dead letters match; use one of: {choices}")
     return matches[0]
 
 
 @app.command("edit")
 def edit_(
-    id_: Annotated[int, typer.Argument(metavar="ID")],
-    body: Annotated[Path | None, typer.Option("--body", help="File with the new body, or - for stdin; else $EDITOR.")] = None,
-    then_redrive: Annotated[bool, typer.Option("--redrive", help="Redrive it at once.")] = False,
+    id_: Annotated[int, typer.Argument(metavar="ID", help="An ID from `bothends dead list`.")],
+    body: Annotated[
+        Path | None,
+        typer.Option("--body", help="A file with the new body, or - for stdin. Without this option, $EDITOR opens."),
+    ] = None,
+    then_redrive: Annotated[bool, typer.Option("--redrive", help="Redrive the dead letter after editing it.")] = False,
     consumer: ConsumerOption = None,
     app_: AppOption = None,
     service: ServiceOption = None,
@@ -378,7 +436,10 @@ def edit_(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Change the body of one dead letter. Its id stays, and the hashes of both bodies are kept."""
+    """Change the body of one dead letter.
+
+    The message keeps its ID, and the hashes of the old and the new body are stored.
+    """
     with console(app_) as app_console:
         database, _ = app_console.letters([id_], consumer, service)
         admin = database.store.admin
@@ -391,7 +452,7 @@ def edit_(
         lines = diff(editable, typed) if changed else []
         stored = new if changed else record.value  # an unchanged tombstone keeps its body of None
         if not json:
-            echo("\n".join(lines) or ("only the line ends differ" if changed else "no difference"))
+            echo("\n".join(lines) or ("only the line endings differ" if changed else "no difference"))
         if changed or then_redrive:
             check_readable(app_console.declared(consumer_name), record, stored)
         chosen = (
@@ -399,9 +460,9 @@ def edit_(
         )
         overtaken = bool(sort(database.connection, admin, app_console.broker_of, chosen).overtaken)
         if overtaken and not json:
-            say("overtaken: later events of its key may have been handled, so it will run out of order")
+            say("overtaken: newer events with the same key may have been handled, so this message will run out of order")
         if changed or then_redrive:
-            actions = ["give it this body"] if changed else []
+            actions = ["save the new body"] if changed else []
             if then_redrive:
                 actions.append("run its message again")
             does = " and ".join(actions)
@@ -417,15 +478,15 @@ def edit_(
     elif changed and not outcome:
         options = ("" if consumer is None else f" --consumer {shlex.quote(consumer)}") + app_options(app_)
         command = f"bothends dead redrive {id_}{options}"
-        say(f"dead letter {id_} of {consumer_name} has this body now; `{command}` runs its message again")
+        say(f"dead letter {id_} of {consumer_name} now has the new body; `{command}` runs its message again")
     elif outcome:
         command = f"bothends dead show {id_}{app_options(app_)}"
-        say(f"dead letter {id_} of {consumer_name}: {outcome.replace('_', ' ')}; `{command}` shows how it ends")
+        say(f"dead letter {id_} of {consumer_name}: {outcome.replace('_', ' ')}; `{command}` shows the outcome")
 
 
 @app.command("discard")
 def discard_(
-    ids: Annotated[list[int], typer.Argument(metavar="ID...")],
+    ids: Annotated[list[int], typer.Argument(metavar="ID...", help="IDs from `bothends dead list`.")],
     consumer: ConsumerOption = None,
     outbox_: OutboxOption = False,
     app_: AppOption = None,
@@ -435,7 +496,10 @@ def discard_(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Close dead letters: their messages will not be handled, unless one is redriven by its number."""
+    """Close dead letters without handling their messages.
+
+    You can still redrive a discarded dead letter by its ID.
+    """
     with console(app_) as app_console:
         names: list[str] = []
         if outbox_:
@@ -463,7 +527,7 @@ def discard_(
         as_json({"asked": len(ids), "discarded": done})
     else:
         summary = f"a relay will discard {counted(done)}" if outbox_ else f"{counted(done)} discarded"
-        say(summary + (f", {len(ids) - done} were before" if done < len(ids) else ""))
+        say(summary + (f", {len(ids) - done} already discarded" if done < len(ids) else ""))
 
 
 def _redrive_outbox(
@@ -487,4 +551,4 @@ def _redrive_outbox(
     if json:
         as_json({**counts, "requested": asked})
     else:
-        say(f"{asked} asked for; a relay carries it out" + (MORE_MATCH if more else ""))
+        say(f"a relay will publish {amount(asked, 'dead event')} again" + (MORE_MATCH if more else ""))

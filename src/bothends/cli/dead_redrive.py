@@ -23,11 +23,11 @@ from bothends.stores.steps import Steps, run
 _ENDS = ("redriven", "done", "waiting", "failed_again", "left")
 _PATIENCE_S = 5.0
 """Seconds without progress after which a redrive without ``--wait`` leaves its job to the workers."""
-MORE_MATCH = ". More match, beyond --limit: redrive again for the rest"
+MORE_MATCH = ". More than --limit match: run the command again for the rest"
 _SHOWN = 5
 """Largest number of dead letters whose errors are shown after a redrive."""
 _RESENT = {
-    "late": "came late by a resend, and would run out of order (--skip-overtaken leaves these out)",
+    "late": "arrived late through a resend, and would run out of order (--skip-overtaken skips them)",
     "maybe_handled": "may have been handled before a resend, and would take effect twice",
 }
 
@@ -93,22 +93,28 @@ def redrive_letters(
         ends = [f"{job[name]} {name.replace('_', ' ')}" for name in (*_ENDS, "skipped", "refused") if job[name]]
         say(f"{line}; {', '.join(ends) or 'none redriven'}")
         if job["state"] == "running" and job["left"]:
-            say(copyable(f"workers continue it as redrive job {job['id']}; `bothends dead jobs` shows its progress", app))
+            say(copyable(f"the workers continue the redrive as job {job['id']}; `bothends dead jobs` shows its progress", app))
         if len(chosen) < len(set(wanted.ids)):
-            say("dead letters that were already redriven, or do not match the filter, are left out")
+            say("dead letters that were already redriven, or do not match the filter, were not included")
         for text in refusals:
             complain(text)
         if wait_s is not None and job["failed_again"]:
             for letter in database.ask(letters(admin, DeadLetterFilter(ids=todo), limit=min(_SHOWN, job["failed_again"]))):
                 say(f"dead letter {letter.id}: {letter.error}")
             say(copyable("`bothends dead show ID` shows the details", app))
-            say("a running worker has the code that it was started with: after a fix, restart it, then redrive again")
+            say("workers do not reload code: after you fix the handler, restart the workers and redrive again")
     if job["state"] == "stopped":
-        complain("stopped: too many failed again", copyable("`bothends dead list --group fingerprint` shows why", app))
+        complain(
+            "the redrive stopped because too many messages failed again",
+            copyable("`bothends dead list --group fingerprint` shows why", app),
+        )
     elif job["state"] == "cancelled":
-        complain(f"redrive job {job['id']} was cancelled", "redrive again for the rest")
+        complain(f"redrive job {job['id']} was cancelled", "run the command again for the remaining dead letters")
     elif job["state"] == "running" and wait_s is not None:
-        complain(f"not all were handled within {wait_s:.0f} s", copyable("is a worker running? `bothends status` shows", app))
+        complain(
+            f"not all messages were handled within {wait_s:.0f} s",
+            copyable("check with `bothends status` that a worker is running", app),
+        )
     elif not refusals and not (wait_s is not None and job["failed_again"]):
         return
     raise typer.Exit(1)
@@ -117,11 +123,14 @@ def redrive_letters(
 def _describe_preview(chosen: Sequence[DeadLetter], parts: RedrivePreview, *, more: bool) -> tuple[str, dict[str, Any]]:
     """Returns the preview of a redrive as a sentence, and as the fields of its JSON."""
     others = (
-        (len(parts.overtaken) - parts.unsure, "overtaken (later events of the key have been handled)"),
-        (parts.unsure, "perhaps overtaken (the broker did not answer, or later events have expired or are too many)"),
+        (len(parts.overtaken) - parts.unsure, "overtaken (newer events with the same key have been handled)"),
+        (
+            parts.unsure,
+            "possibly overtaken (the broker did not respond, or the newer events have expired or are too many to check)",
+        ),
         (len(parts.refused), "cannot be redriven"),
-        (len(parts.needless), "handled or waiting already"),
-        (len(parts.expired), "expired (requests past their deadline are closed, and not carried out)"),
+        (len(parts.needless), "already handled or waiting"),
+        (len(parts.expired), "expired (requests past their deadline are closed without being run)"),
     )
     reasons = Counter(letter.reason for letter in chosen if letter.old_copy)
     line = f"{describe_dead_letters(len(chosen), [letter.consumer for letter in chosen])}: {len(parts.ready)} ready"

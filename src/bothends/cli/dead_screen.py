@@ -18,17 +18,20 @@ _KEY_MIN = 40
 _NO_KEY = "(no key)"
 _RESENT = {
     "late": (
-        ("It was lost and resent, and has not run.", "Later events of its key may have been handled before it came."),
-        "it may run after them:",
-        "they have replaced it:",
+        (
+            "This event was lost and then resent. It has not been handled.",
+            "Newer events with the same key may have been handled before it arrived.",
+        ),
+        "it can run out of order:",
+        "it is obsolete:",
     ),
     "maybe_handled": (
         (
-            "It is an old copy, and the inbox cannot tell whether it was handled before.",
-            "Look for its effect: a redrive would repeat it.",
+            "This may be a duplicate of an old event. The inbox does not show whether it was handled before.",
+            "Check whether the event has already taken effect, because a redrive would repeat the effect.",
         ),
         "the effect is missing:",
-        "the effect is there:",
+        "the effect exists:",
     ),
 }
 """For each reason why a resent event becomes a dead letter: the explanation, when to redrive, and when to discard."""
@@ -69,7 +72,7 @@ def print_letters(letters: Sequence[Mapping[str, Any]], options: str = "") -> No
             line = f"  [cyan]{{:>{number + 4}}}[/]  {{:>9}}  {{:<{named}}}  {{}}"
             paint(line, row["id"], age, _short(row["name"], named), key)
     last = letters[-1]
-    paint("\n`bothends dead show {}{}` shows the details; `--group fingerprint` only the causes", last["id"], options)
+    paint("\n`bothends dead show {}{}` shows the details; `--group fingerprint` shows one entry per cause", last["id"], options)
 
 
 def print_groups(groups: Sequence[Mapping[str, Any]], options: str = "") -> None:
@@ -106,12 +109,13 @@ def print_letter(
     """
     if undeclared_in is not None:
         paint(
-            "[bold]It is of {}, which {} does not declare[/]: it belongs to another application, or was removed from the code",
+            "[bold]This dead letter belongs to {}, which {} does not declare[/]: that consumer is part of another "
+            "application, or was removed from the code",
             letter["consumer"],
             undeclared_in,
         )
         options = f" --consumer {letter['consumer']}{options}"
-    state_texts = {"open": "is open", "done": "was handled", "redriven": "runs again", "discarded": "was discarded"}
+    state_texts = {"open": "is open", "done": "was handled", "redriven": "is being redriven", "discarded": "was discarded"}
     state_texts |= {"done": "was closed"} if letter.get("closed_late") or letter.get("erased") else {}
     paint(
         f"Dead letter {{}} [bold]{state_texts.get(letter['state'], letter['state'])}[/]: {{}}{{}}",
@@ -121,7 +125,7 @@ def print_letter(
     )
     if letter["ended"]:
         paint("{}", letter["ended"])
-    paint("[bold red]{}[/]" if letter["state"] == "open" else "It had died of {}", _error(letter))
+    paint("[bold red]{}[/]" if letter["state"] == "open" else "It had failed with {}", _error(letter))
     _print_facts(letter, runbook)
     _print_runs(letter["history"])
     _print_section("on_dead", _describe_on_dead(letter["history"]))
@@ -131,9 +135,10 @@ def print_letter(
     headers = [(name, value) for name, value in letter["headers"] if envelope is None or not name.lower().startswith(envelope)]
     _print_section("Headers", [f"{name}: {value}" for name, value in headers])
     _print_section(
-        "Outside calls",
+        "External calls",
         [
-            f"{e['name']}: {e['state']}, key {e['key']}, {e['runs']} runs" + (f": {e['error']}" if e["error"] else "")
+            f"{e['name']}: {e['state']}, key {e['key']}, {amount(e['runs'], 'attempt')}"
+            + (f": {e['error']}" if e["error"] else "")
             for e in letter["effects"]
         ],
     )
@@ -154,11 +159,11 @@ def _print_next_steps(letter: Mapping[str, Any], options: str) -> None:
         redrive = f"bothends dead redrive {letter['id']}{options} --effect {shlex.quote(unknown[0])}"
         _print_steps(
             [
-                f"Find out whether {unknown[0]} happened, then say so.",
+                f"Find out whether {unknown[0]} took effect, then run the matching command.",
                 f"it did not:          {redrive}=not-done",
                 f"it did:              {redrive}=done:JSON",
                 "                     (JSON: what it returned; null for nothing)",
-                f"copies do no harm:   {redrive}=repeat",
+                f"safe to repeat:      {redrive}=repeat",
             ]
         )
     elif letter["state"] == "open" and letter.get("old_copy"):
@@ -169,8 +174,8 @@ def _print_next_steps(letter: Mapping[str, Any], options: str) -> None:
         killed = letter["reason"] == "worker_lost"  # the cause is its own handler, or a process that was killed from outside
         _print_steps(
             [
-                f"{'it was killed from outside (deployment, memory), or ' if killed else ''}the code is fixed:  "
-                f"bothends dead redrive {letter['id']}{options}",
+                f"{'the worker was killed (deployment, memory limit), or ' if killed else ''}the code is fixed:  bothends "
+                f"dead redrive {letter['id']}{options}",
                 f"the data is wrong:   bothends dead edit {letter['id']} --redrive{options}",
                 f"not needed:          bothends dead discard {letter['id']}{options}",
             ]
@@ -217,7 +222,7 @@ def _print_runs(history: Sequence[Mapping[str, Any]]) -> None:
             paint("  [dim]{}[/]" if library else "  {}", line)
     if len(history) > 1:
         runs = [f"{_format_time(run['at'])}  attempt {run['attempt']}: {run['error']}" for run in history]
-        _print_section("Failed runs", runs)
+        _print_section("Failed attempts", runs)
 
 
 def _describe_on_dead(history: Sequence[Mapping[str, Any]]) -> list[str]:
@@ -225,19 +230,24 @@ def _describe_on_dead(history: Sequence[Mapping[str, Any]]) -> list[str]:
     if (report := last_report(history)) is None:
         return []
     if report["state"] == "skipped":
-        return [f"It was not called: {report['error']}."]
+        return [f"The on_dead handler was not called: {report['error']}."]
     if report["state"] == "failed":
         error = report.get("traceback") or report["error"]
-        return ["It failed, and nothing of it was committed. It is called again if a redrive fails.", *error.splitlines()]
-    return ["Its writes and events are committed. A redrive does not undo them, and does not call it again."]
+        return [
+            "The on_dead handler failed, and none of its changes were committed. It is called again if a redrive fails.",
+            *error.splitlines(),
+        ]
+    return [
+        "The on_dead handler's writes and events are committed. A redrive does not undo them, and does not call on_dead again."
+    ]
 
 
 def _indented(body: str | None, *, is_cut: bool) -> list[str]:
     if body is None:
         return ["(none: a tombstone)"]
     text = indented(body.encode(errors="backslashreplace")) or body
-    more = "more, and `dead edit` all" if is_cut else "all"
-    return (text if len(text) <= _BODY_MAX else f"{text[:_BODY_MAX]}\n[... `--json` has {more} of it]").splitlines()
+    more = "more of the body, and `dead edit` shows all of it" if is_cut else "the whole body"
+    return (text if len(text) <= _BODY_MAX else f"{text[:_BODY_MAX]}\n[... `--json` shows {more}]").splitlines()
 
 
 def _print_steps(lines: Sequence[str]) -> None:

@@ -19,47 +19,62 @@ EVENTS = 1_000
 
 
 def demo(
-    more: Annotated[list[Path] | None, typer.Argument(metavar="[FILE]...", help="More files of orders.")] = None,
+    more: Annotated[
+        list[Path] | None,
+        typer.Argument(metavar="[FILE]...", help="Additional order files, after the file given with --orders."),
+    ] = None,
     orders: Annotated[
         Path | None,
         typer.Option(
-            help="A CSV file, or the gzip of one, in the columns of UCI's Online Retail: with commas, semicolons or tabs, in "
-            "UTF-8 or UTF-16."
+            help="A CSV file of orders with the columns of the UCI Online Retail data set. It can be gzipped, separated by "
+            "commas, semicolons or tabs, and encoded in UTF-8 or UTF-16."
         ),
     ] = None,
     events: Annotated[
-        int | None, typer.Option(min=1, max=10_000_000, help=f"Orders to make without a file.  [default: {EVENTS}]")
+        int | None,
+        typer.Option(min=1, max=10_000_000, help=f"The number of orders to generate if there is no file.  [default: {EVENTS}]"),
     ] = None,
     faults: Annotated[
         Literal["none", "crash", "acks", "outage", "all", "loss"],
         typer.Option(
-            help="Kills; forgotten acknowledgements; a broker and a database that are away; or all three. "
-            "`loss`: the broker loses confirmed events, which consumers name and an operator sends again."
+            help="The faults to inject. `crash`: killed processes. `acks`: lost acknowledgements. `outage`: an unavailable "
+            "broker and database. `all`: these three. `loss`: the broker loses confirmed events, the consumers report "
+            "them, and they are resent."
         ),
     ] = "crash",
-    database: Annotated[str | None, typer.Option(metavar="URL", help="A PostgreSQL server.  [default: SQLite files]")] = None,
-    broker: Annotated[str | None, typer.Option(metavar="URL", help="A server, such as Kafka.  [default: a log file]")] = None,
+    database: Annotated[
+        str | None, typer.Option(metavar="URL", help="Use this PostgreSQL server.  [default: SQLite files]")
+    ] = None,
+    broker: Annotated[
+        str | None, typer.Option(metavar="URL", help="Use this broker, such as Kafka.  [default: the embedded broker]")
+    ] = None,
     source: Annotated[
         Literal["auto", "poll", "wal", "message"],
-        typer.Option(help="Where relays read: `poll` the table, `wal` the log, `message` what is stored nowhere else."),
+        typer.Option(
+            help="How relays read events. `poll`: query the outbox table. `wal`: read its rows from PostgreSQL's write-ahead "
+            "log. `message`: read events that are written only to that log. `auto`: `wal` if possible, otherwise `poll`."
+        ),
     ] = "auto",
     export: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Write product,units,revenue as the consumers hold them.")
+        Path | None,
+        typer.Option(metavar="FILE", help="Write the consumers' totals to this CSV file, as product,units,revenue."),
     ] = None,
-    seed: Annotated[int, typer.Option(help="Decides made orders and the moments of faults.")] = 1,
-    keep: Annotated[bool, typer.Option("--keep", help="Leave files, schemas and topics in place.")] = False,
-    as_json: Annotated[bool, typer.Option("--json", help="The result as the last line of stdout.")] = False,
-    trouble: Annotated[bool, typer.Option("--trouble", help="Instead, run a shop with failures for you to repair.")] = False,
-    web: Annotated[bool, typer.Option("--web", help="Like --trouble, with the dashboard.")] = False,
-    port: Annotated[int, typer.Option(min=0, max=65_535, help="The dashboard's port. 0: any free one.")] = 8642,
+    seed: Annotated[int, typer.Option(help="The random seed for the generated orders and the timing of faults.")] = 1,
+    keep: Annotated[bool, typer.Option("--keep", help="Keep the files, schemas and topics afterwards.")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="Print the result as JSON on the last line of stdout.")] = False,
+    trouble: Annotated[
+        bool, typer.Option("--trouble", help="Run a shop with failures for you to repair, instead of the audit.")
+    ] = False,
+    web: Annotated[bool, typer.Option("--web", help="Like --trouble, and also serve the dashboard.")] = False,
+    port: Annotated[int, typer.Option(min=0, max=65_535, help="The dashboard's port. 0 selects a free port.")] = 8642,
 ) -> None:
-    """Run a shop on this package, kill its processes, and audit that nothing was lost, doubled or reordered.
+    """Run an example shop, kill its processes, and audit the result.
 
-    Exit status 0 only if the audit finds nothing.
+    The audit checks that no event was lost, duplicated or reordered. Exits with status 0 only if the audit finds no problem.
     """
     if trouble or web:
         if any((more, orders, events, database, broker, export, keep, as_json, faults != "crash", source != "auto")):
-            raise typer.BadParameter("it goes only with --web, --port and --seed", param_hint="--trouble")
+            raise typer.BadParameter("this option can be combined only with --web, --port and --seed", param_hint="--trouble")
         from bothends.demo.trouble import run
 
         run(port if web else None, seed, partial(print, flush=True))
@@ -70,13 +85,15 @@ def demo(
     files = [*([orders] if orders else []), *(more or [])]
     if source in ("wal", "message") and database is None:
         raise typer.BadParameter(
-            f"only PostgreSQL has a log that relays can read; give --database postgresql://... for {source}",
+            f"relays can read only PostgreSQL's write-ahead log; add --database postgresql://... for {source}",
             param_hint="--source",
         )
     if files and events is not None:
-        raise typer.BadParameter("the files say how many orders there are", param_hint="--events")
+        raise typer.BadParameter(
+            "this option cannot be combined with order files, which determine the number of orders", param_hint="--events"
+        )
     if more and not orders:
-        raise typer.BadParameter("give the first file as --orders FILE", param_hint="FILE")
+        raise typer.BadParameter("pass the first file as --orders FILE", param_hint="FILE")
     database = _server_url(database, "--database", "postgresql")
     broker = _server_url(broker, "--broker", "kafka")
     _audited(
@@ -126,5 +143,7 @@ def _server_url(url: str | None, option: str, example: str) -> str | None:
     except ConfigError as error:
         raise typer.BadParameter(str(error), param_hint=option) from error
     if normal.partition(":")[0] in ("sqlite", "embedded", "memory"):
-        raise typer.BadParameter(f"a server, {example}://... say, or nothing (files of its own)", param_hint=option)
+        raise typer.BadParameter(
+            f"use the URL of a server, such as {example}://..., or omit the option to use local files", param_hint=option
+        )
     return normal

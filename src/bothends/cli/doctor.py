@@ -23,12 +23,19 @@ def doctor(
     app: AppArgument = None,
     app_option: AppOption = None,
     service: ServiceOption = None,
-    outage: Annotated[str, typer.Option(help="The longest outage of a consumer that topics must outlast.")] = "3d",
-    ignore: Annotated[list[str] | None, typer.Option(metavar="RULE", help="Accept this risk; may be repeated.")] = None,
-    strict: Annotated[bool, typer.Option("--strict", help="Exit 1 for warnings too.")] = False,
+    outage: Annotated[
+        str, typer.Option(help="The longest consumer outage that you expect. Topics must retain events for this long.")
+    ] = "3d",
+    ignore: Annotated[
+        list[str] | None, typer.Option(metavar="RULE", help="Do not report the risks of this rule. Can be repeated.")
+    ] = None,
+    strict: Annotated[bool, typer.Option("--strict", help="Also exit with status 1 if there are warnings.")] = False,
     json: Json = False,
 ) -> None:
-    """Find settings that can lose or repeat events, each with its fix. Exit 1 if one is an error."""
+    """Find settings that can lose or duplicate events.
+
+    Each risk is shown with its fix. Exits with status 1 if any risk is rated as an error.
+    """
     outage_s = _seconds("--outage", outage)
     ignored = ignore or []
     with console(app or app_option) as app_console:
@@ -67,20 +74,29 @@ def doctor(
 
 
 def plan(
-    rate: Annotated[float, typer.Option(help="Events per second that keep coming.")],
-    capacity: Annotated[float | None, typer.Option(help="Events per second that your relays or workers can do.")] = None,
-    outage: Annotated[str, typer.Option(help="Length of the outage, such as 90s, 30m, 1h or 2d.")] = "0s",
-    waiting: Annotated[int, typer.Option(min=0, max=10**15, help="Events that wait already.")] = 0,
-    within: Annotated[str | None, typer.Option(help="How soon after the outage the backlog must be gone.")] = None,
-    event_bytes: Annotated[int, typer.Option(min=1, max=10**9, help="Average size of an event with its headers.")] = 1_000,
+    rate: Annotated[float, typer.Option(help="The number of new events per second.")],
+    capacity: Annotated[
+        float | None, typer.Option(help="The number of events per second that your relays or workers can process.")
+    ] = None,
+    outage: Annotated[str, typer.Option(help="The length of the outage, such as 90s, 30m, 1h or 2d.")] = "0s",
+    waiting: Annotated[int, typer.Option(min=0, max=10**15, help="The number of events that are already waiting.")] = 0,
+    within: Annotated[
+        str | None, typer.Option(help="How soon after the outage the backlog must be drained, such as 15m.")
+    ] = None,
+    event_bytes: Annotated[
+        int, typer.Option(min=1, max=10**9, help="The average size of an event in bytes, including its headers.")
+    ] = 1_000,
     json: Json = False,
 ) -> None:
-    """Work out the backlog after an outage, and the time to drain it. Exit 1 if the capacity is too low."""
+    """Calculate the backlog after an outage and its time to drain.
+
+    Exits with status 1 if the capacity is too low.
+    """
     if not all(0 <= per_second <= _RATE_MAX for per_second in (rate, capacity or 0)):
-        raise CliUsageError(f"--rate and --capacity are events per second; give numbers from 0 to {_RATE_MAX:,.0f}")
+        raise CliUsageError(f"--rate and --capacity are events per second; use numbers from 0 to {_RATE_MAX:,.0f}")
     within_s = None if within is None else _seconds("--within", within)
     if within_s == 0:
-        raise CliUsageError("--within must be more than 0; give a time such as 15m")
+        raise CliUsageError("--within must be more than 0; use a duration such as 15m")
     backlog = waiting + round(rate * _seconds("--outage", outage))
     needed = None if within_s is None else rate + backlog / within_s
     drained_s = None if capacity is None or capacity < rate else drain_s(backlog, rate, capacity)

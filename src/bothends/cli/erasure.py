@@ -33,26 +33,43 @@ def erase(
     key: Annotated[
         list[str] | None,
         typer.Option(
-            "--key", help="Text, or base64:... for bytes. For a task or another message without a key, its id. Repeatable."
+            "--key",
+            help="The key to erase, as text or as base64:... for a binary key. For a task or another message without a key, "
+            "use its ID. Can be repeated.",
         ),
     ] = None,
     keys_from: Annotated[
-        Path | None, typer.Option("--keys-from", metavar="FILE", help="File with one key on each line, or - for stdin.")
+        Path | None, typer.Option("--keys-from", metavar="FILE", help="A file with one key on each line, or - for stdin.")
     ] = None,
-    topic: Annotated[str | None, typer.Option("--topic", help="Only in this topic.")] = None,
+    topic: Annotated[str | None, typer.Option("--topic", help="Erase the keys only in this topic.")] = None,
     unhandled: Annotated[
-        bool, typer.Option("--unhandled", help="Give up what is unpublished, scheduled, unread, parked or dead.")
+        bool,
+        typer.Option(
+            "--unhandled",
+            help="Also erase messages that are unpublished, scheduled, unread, parked or dead. They will never be handled.",
+        ),
     ] = False,
-    newest: Annotated[int, typer.Option("--newest", min=1, help="Records to read of each partition, for their ids.")] = NEWEST,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be erased.")] = False,
+    newest: Annotated[
+        int,
+        typer.Option(
+            "--newest", min=1, help="How many of the newest records to read from each partition, to find the keys' event IDs."
+        ),
+    ] = NEWEST,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be erased, and change nothing.")] = False,
     app: AppOption = None,
     by: By = None,
     reason: Reason = "",
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Remove the bodies, headers, errors and results of keys from all tables of bothends, and say what stays elsewhere.
-    Exit 1 if something of a key is unhandled, or is left. Exit 3 if Django tasks have a key in their arguments."""
+    """Erase the data stored for a key, such as a customer's ID.
+
+    This removes the bodies, headers, errors and results of the keys' messages from all bothends tables, and lists the other
+    places where data may remain.
+
+    Exits with status 1 if a key has unhandled messages or the erasure is incomplete, and with status 3 if the arguments or the
+    result of a Django task contain a key.
+    """
     target = _build_target([*(key or ()), *(() if keys_from is None else _read_keys(keys_from))], topic)
     who = actor(by, reason)
     with console(app) as app_console:
@@ -103,11 +120,11 @@ def erase(
 
 def _build_target(keys: Sequence[str], topic: str | None) -> KeysToErase:
     if not keys:
-        raise CliUsageError("no key was given; give --key KEY, or --keys-from FILE")
+        raise CliUsageError("no key was given; use --key KEY, or --keys-from FILE")
     if "" in keys or topic == "":
         raise CliUsageError("--key and --topic cannot be empty; write the empty key as base64:")
     if len(keys) > KEYS_MAX:
-        raise CliUsageError(f"{len(keys):,} keys are too many, so nothing was erased; give at most {KEYS_MAX:,} at a time")
+        raise CliUsageError(f"{len(keys):,} keys are too many, so nothing was erased; pass at most {KEYS_MAX:,} at a time")
     return KeysToErase(map(parse, keys), topic)
 
 
@@ -117,8 +134,8 @@ def _exit_unless_erased(problem: tuple[str, str] | None, calls: Sequence[TaskCal
         raise typer.Exit(1)
     if calls:
         complain(
-            f"not erased: {amount(len(calls), 'call')} of Django tasks with a key in the arguments or the result",
-            "the same text may mean something else there; check which calls are meant, and erase those with --key ID",
+            f"not erased: {amount(len(calls), 'Django task call')} with a key in the arguments or the result",
+            "the text may match by coincidence; review the listed calls, and erase the relevant ones with --key ID",
         )
         raise typer.Exit(_CALLS_LEFT)
 
@@ -153,11 +170,11 @@ def _find_obstacle(survey: ErasureSearchResult, *, may_give_up: bool) -> tuple[s
     """Returns the error and its fix if unhandled messages prevent the erasure, otherwise None."""
     stuck = [message for message in survey.unhandled if message.stuck]
     if may_give_up and stuck:
-        return f"nothing was erased: {amount(len(stuck), 'message')} cannot be given up now", str(stuck[0].stuck)
+        return f"nothing was erased: {amount(len(stuck), 'message')} cannot be abandoned right now", str(stuck[0].stuck)
     if not may_give_up and survey.unhandled:
         return (
             f"nothing was erased: found {amount(len(survey.unhandled), 'unhandled message')}",
-            "let them be handled, or give them up with --unhandled",
+            "wait until they are handled, or add --unhandled to erase them without handling them",
         )
     return None
 
@@ -165,15 +182,18 @@ def _find_obstacle(survey: ErasureSearchResult, *, may_give_up: bool) -> tuple[s
 def _find_remains(left: ErasureSearchResult) -> tuple[str, str] | None:
     if not left.counts() and not left.unhandled:
         return None
-    return "the erasure is not complete: a relay, a worker or the application has come between", "run this command again"
+    return (
+        "the erasure is not complete: a relay, a worker or the application changed the data in the meantime",
+        "run this command again",
+    )
 
 
 def _find_unread_topic(search: ErasureKeySearch) -> tuple[str, str] | None:
     for scanned in search.topics.values():
         if scanned.error is not None:
             return (
-                f"the erasure may not be complete: the topic {scanned.topic} cannot be read for its ids ({scanned.error})",
-                "run this command again when the broker answers",
+                f"the erasure may not be complete: the event IDs in topic {scanned.topic} cannot be read ({scanned.error})",
+                "run this command again when the broker is available",
             )
     return None
 
@@ -191,15 +211,15 @@ def _name(target: KeysToErase) -> str:
 
 def _question(target: KeysToErase, survey: ErasureSearchResult) -> str:
     topics = ", ".join(sorted({row.topic for row in survey.rows}))
-    giving_up = f", and give up {amount(len(survey.unhandled), 'unhandled message')}" if survey.unhandled else ""
-    return f"Erase {_name(target)}{f' in {topics}' if topics else ''} for good{giving_up}?"
+    giving_up = f", and abandon {amount(len(survey.unhandled), 'unhandled message')}" if survey.unhandled else ""
+    return f"Permanently erase {_name(target)}{f' in {topics}' if topics else ''}{giving_up}?"
 
 
 def _describe_outcome(target: KeysToErase, survey: ErasureSearchResult, given_up: int, *, dry_run: bool) -> str:
     named = _name(target) + (f" of {target.topic}" if target.topic else "")
     rows = amount(survey.counts().total(), "row")
     if not survey.counts() and not survey.unhandled:
-        return f"found nothing of {named}: spelled otherwise, erased already, or purged"
+        return f"found no data for {named}: check the spelling, or the data was already erased or purged"
     giving_up = f", and {amount(given_up, 'unhandled message')} given up" if given_up else ""
     if late := len(survey.unhandled) - given_up:
         giving_up += f"; too late for {amount(late, 'message')}, published or handled meanwhile"
@@ -223,13 +243,13 @@ def _show_unhandled(title: str, unhandled: Sequence[UnhandledMessageToErase]) ->
 
 def _show_unseen(keys: Sequence[str]) -> None:
     if keys:
-        echo(f"found nothing of {amount(len(keys), 'key')}: {', '.join(keys[:_NAMED_MAX])}")
+        echo(f"found no data for {amount(len(keys), 'key')}: {', '.join(keys[:_NAMED_MAX])}")
         _show_rest(len(keys))
 
 
 def _show_calls(calls: Sequence[TaskCallMentioningKey]) -> None:
     if calls:
-        say("calls of Django tasks that are not erased:")
+        say("Django task calls that were not erased:")
         table(TaskCallMentioningKey._fields, [call._asdict() for call in calls[:_NAMED_MAX]])
         _show_rest(len(calls))
 
@@ -240,6 +260,6 @@ def _show_rest(count: int) -> None:
 
 
 def _show_places(places: Sequence[UnerasedDataLocation]) -> None:
-    say("out of reach:")
+    say("data that this command cannot erase:")
     for place in places:
         echo(f"  {place.what}: {place.lasts}" + (f" (until {place.until[:16]}Z)" if place.until else ""))

@@ -49,14 +49,14 @@ class OrderPlaced:
     quantity: int
 
 
-# With outbox_keep, `bothends health` names each event that the broker loses, and how to send it again.
+# With outbox_keep, `bothends health` reports events that the broker has lost, and shows how to resend them.
 shop = Service("shop", outbox_keep=timedelta(days=7))
-# These errors mean that a system which a handler calls is down: events then wait for it, and spend no attempt.
+# These errors mean that an external system is down. Events then wait for it to recover, without using a retry.
 stock = shop.consumer("stock", owner="you", retry=Retry(unavailable=[ConnectionError, TimeoutError]))
 
 
 def place(connection: sqlite3.Connection, order: OrderPlaced) -> None:
-    """State and event commit together, or not at all."""
+    """The order row and its event commit together, or not at all."""
     with connection:
         connection.execute("insert into orders values (?, ?, ?)", (order.order_id, order.sku, order.quantity))
         shop.outbox.add(connection, order)
@@ -64,7 +64,7 @@ def place(connection: sqlite3.Connection, order: OrderPlaced) -> None:
 
 @stock.handle(OrderPlaced)
 def reserve(order: OrderPlaced, ctx: Context[sqlite3.Connection]) -> None:
-    """Runs once per order, however often it is delivered."""
+    """Takes effect once per order, even if the event is delivered several times."""
     ctx.connection.execute(
         "insert into reserved values (?, ?) on conflict (sku) do update set quantity = quantity + excluded.quantity",
         (order.sku, order.quantity),
@@ -73,12 +73,12 @@ def reserve(order: OrderPlaced, ctx: Context[sqlite3.Connection]) -> None:
 
 @case
 def two_orders(connection: sqlite3.Connection) -> list[OrderPlaced]:
-    """`bothends check` delivers these with a crash at every step. Give the consumer inbox=False to see a finding."""
+    """`bothends check` delivers these events with a crash at every step. To see a finding, set inbox=False on the consumer."""
     connection.executescript(TABLES)
     return [OrderPlaced("1001", "brie", 2), OrderPlaced("1002", "brie", 1)]
 
 
-if __name__ == "__main__":  # python shop.py: tables, and one order; then `bothends run` publishes and handles it
+if __name__ == "__main__":  # Creates the tables and places one order. `bothends run` then publishes and handles it.
     import uuid
 
     connection = sqlite3.connect("shop.db")
@@ -87,7 +87,7 @@ if __name__ == "__main__":  # python shop.py: tables, and one order; then `bothe
 '''
 
 _TEST = '''\
-"""What the handler does, without a broker and without a worker."""
+"""Tests the handler without a broker or a worker."""
 
 import sqlite3
 
@@ -106,11 +106,16 @@ def test_orders_of_one_product_add_up() -> None:
 
 
 def init(
-    directory: Annotated[Path, typer.Argument(metavar="[DIR]", help="Created if it is missing.")] = Path("."),
-    json: Annotated[bool, typer.Option("--json", help="One JSON document instead of text.")] = False,
+    directory: Annotated[
+        Path, typer.Argument(metavar="[DIR]", help="The project directory. It is created if it does not exist.")
+    ] = Path("."),
+    json: Annotated[bool, typer.Option("--json", help="Print one JSON document instead of text.")] = False,
 ) -> None:
-    """Write a project table, one event with its handler, a case for `bothends check`, and a test. Nothing that exists is
-    changed, but pyproject.toml gets its table."""
+    """Create a small example project.
+
+    This writes shop.py, with an event, its handler and a case for `bothends check`, as well as a test and a pyproject.toml.
+    Existing files are not overwritten. An existing pyproject.toml gets a [tool.bothends] table if it has none.
+    """
     directory.mkdir(parents=True, exist_ok=True)
     written: list[str] = []
     kept: list[str] = []
@@ -131,7 +136,7 @@ def init(
     for name in written:
         say(f"wrote {directory / name}")
     for name in kept:
-        say(f"kept {directory / name}: it was there")
+        say(f"kept {directory / name}: the file already exists")
     there = "" if directory.resolve() == Path.cwd() else f"cd {shlex.quote(str(directory))} && "
     say(f"next: {there}bothends schema apply && python shop.py && bothends run")
-    say("to try it with a crash at every step: bothends check")
+    say("to test the example with a crash at every step: bothends check")

@@ -21,8 +21,8 @@ from bothends.stores.steps import Steps
 
 app = typer.Typer(no_args_is_help=True)
 
-Key = Annotated[str, typer.Argument(metavar="KEY", help="Text, or base64:... for bytes that are none.")]
-Topic = Annotated[str | None, typer.Option("--topic", help="Where the key waits in several topics.")]
+Key = Annotated[str, typer.Argument(metavar="KEY", help="The ordering key, as text or as base64:... for a binary key.")]
+Topic = Annotated[str | None, typer.Option("--topic", help="The key's topic. Required if the key occurs in several topics.")]
 
 # States as ``admin.keys`` returns them, with their text for people.
 _SHOWN = {
@@ -43,7 +43,11 @@ def list_(
     service: ServiceOption = None,
     json: Json = False,
 ) -> None:
-    """List the keys that wait, the longest waiting first."""
+    """List the keys with waiting messages, longest wait first.
+
+    A key's messages wait during retries, behind a dead letter, for a limit or an outage, for an earlier version of their
+    entity, or for a worker that supports a newer event version.
+    """
     lists: list[list[dict[str, Any]]] = []
     with console(app_) as app_console:
         if outbox_:
@@ -80,9 +84,9 @@ def _line(row: dict[str, Any]) -> list[Any]:
 
 @app.command("show")
 def show_(key: Key, consumer: ConsumerOption = None, topic: Topic = None, app_: AppOption = None, json: Json = False) -> None:
-    """Show one key of a consumer: its first message, and those that wait behind it."""
+    """Show the waiting messages of one key, in order."""
     if consumer is None:
-        raise CliUsageError("the key alone is not enough; give --consumer service.consumer")
+        raise CliUsageError("this command needs a consumer as well as the key; add --consumer service.consumer")
     with console(app_) as app_console:
         owner, name = app_console.consumer(consumer)
         database = app_console.database(owner)
@@ -111,7 +115,9 @@ def _change(
     body: bytes | None = None,
 ) -> None:
     if (consumer is None) == (not outbox_):
-        raise CliUsageError("the key alone is not enough; give --consumer service.consumer, or --outbox")
+        raise CliUsageError(
+            "this command needs either a consumer or the outbox; use exactly one of --consumer service.consumer and --outbox"
+        )
     raw = parse(key)
     who = actor(by, reason)
     with console(app_) as app_console:
@@ -157,7 +163,10 @@ def retry_(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Try the key's first message now. Where a dead letter holds the key, that is redriven."""
+    """Retry the key's first message now.
+
+    If a dead letter blocks the key, that dead letter is redriven.
+    """
     _change("retry", key, consumer, outbox_, topic, app_, service, by, reason, yes, json)
 
 
@@ -174,14 +183,17 @@ def skip_(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Move the key's first message, which has failed, to the dead letters, and go on with the next."""
+    """Skip the key's failed first message.
+
+    The message becomes a dead letter, and the key continues with its next message.
+    """
     _change("skip", key, consumer, outbox_, topic, app_, service, by, reason, yes, json)
 
 
 @app.command("replace")
 def replace_(
     key: Key,
-    body: Annotated[Path, typer.Option("--body", help="File with the new body, or - for stdin.")],
+    body: Annotated[Path, typer.Option("--body", help="A file with the new body, or - for stdin.")],
     consumer: ConsumerOption = None,
     outbox_: OutboxOption = False,
     topic: Topic = None,
@@ -192,14 +204,17 @@ def replace_(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Give the key's first message another body, under the same id, and try it now."""
+    """Replace the body of the key's first message and retry it.
+
+    The message keeps its ID.
+    """
     _change("replace", key, consumer, outbox_, topic, app_, service, by, reason, yes, json, read_body(body))
 
 
 @app.command("advance")
 def advance_(
     key: Key,
-    to: Annotated[int, typer.Option("--to", min=1, max=SEQUENCE_MAX, help="The last version to give up.")],
+    to: Annotated[int, typer.Option("--to", min=1, max=SEQUENCE_MAX, help="The last version to skip.")],
     consumer: ConsumerOption = None,
     topic: Topic = None,
     app_: AppOption = None,
@@ -208,17 +223,20 @@ def advance_(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Give up missing versions of an entity, so that later ones can run. They are ignored if they still arrive."""
+    """Skip the missing versions of an entity.
+
+    Later versions can then be handled. If a skipped version still arrives, it is ignored.
+    """
     if consumer is None:
-        raise CliUsageError("the key alone is not enough; give --consumer service.consumer")
+        raise CliUsageError("this command needs a consumer as well as the key; add --consumer service.consumer")
     raw = parse(key)
     who = actor(by, reason)
     with console(app_) as app_console:
         owner, name = app_console.consumer(consumer)
         database = app_console.database(owner)
-        ask(f"Count the versions up to {to} of key {key} as handled by {name}?", yes)
+        ask(f"Mark the versions up to {to} of key {key} as handled by {name}?", yes)
         before = database.transact(lambda: operations.advance(database.store.admin, name, raw, to, who, topic=topic))
     if json:
         as_json({"key": key, "from": before, "to": to})
     else:
-        say(f"key {key} of {name}: from version {before} to {to}")
+        say(f"key {key} of {name}: advanced from version {before} to {to}")

@@ -21,7 +21,7 @@ Name = Annotated[str, typer.Argument(metavar="LIMIT", help="The limit's name.")]
 
 @app.command("list")
 def list_(app_: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
-    """List the limits with the numbers that are in force, and who waits for them."""
+    """List the limits, their current values and the waiting keys."""
     with console(app_) as app_console:
         rows = [row for database in app_console.databases(service) for row in operations.list_limits(app_console, database)]
     if json:
@@ -44,16 +44,18 @@ def describe_wait(wait: LimitWait) -> str:
     """Returns one line that says how many keys of a consumer wait for a limit, and for how long."""
     most = ", ".join(f"{wait_queue['value']} ({wait_queue['keys']})" for wait_queue in wait["longest"])
     return (
-        f"{wait['consumer']}: {amount(wait['keys'], 'key waits', 'keys wait')} for the limit {wait['limit']}, the first for "
-        f"{duration(wait['oldest_age_s'])}" + (f"; most of {most}" if most else "")
+        f"{wait['consumer']}: {amount(wait['keys'], 'key waits', 'keys wait')} for the limit {wait['limit']}, the oldest for "
+        f"{duration(wait['oldest_age_s'])}" + (f"; longest wait queues: {most}" if most else "")
     )
 
 
 @app.command("set")
 def set_(
     limit: Name,
-    rate: Annotated[str | None, typer.Option("--rate", metavar="RATE", help="Such as 100/s, 5/10s or 1000/h.")] = None,
-    running: Annotated[int | None, typer.Option("--running", help="Most runs at once.")] = None,
+    rate: Annotated[
+        str | None, typer.Option("--rate", metavar="RATE", help="The maximum rate, such as 100/s, 5/10s or 1000/h.")
+    ] = None,
+    running: Annotated[int | None, typer.Option("--running", help="The maximum number of concurrent handler calls.")] = None,
     app_: AppOption = None,
     service: ServiceOption = None,
     by: By = None,
@@ -61,7 +63,11 @@ def set_(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Replace a limit's numbers, on every worker, within a second or two. They stay through releases, until `limits reset`."""
+    """Override a limit's rate or concurrency.
+
+    All workers apply the new values within a second or two. The override survives deployments, until you run `bothends limits
+    reset`.
+    """
     _change(limit, RateAndConcurrencyBounds(rate, running), app_, service, by, reason, yes, json)
 
 
@@ -75,7 +81,7 @@ def reset_(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Return to the numbers that the code declares."""
+    """Restore the values that the code declares for a limit."""
     _change(limit, None, app_, service, by, reason, yes, json)
 
 
@@ -91,7 +97,7 @@ def _change(
 ) -> None:
     with console(app_) as app_console:
         databases = operations.find_databases(app_console, service, limit, bounds)
-        wanted = "its declared numbers" if bounds is None else bounds.describe()
+        wanted = "its declared values" if bounds is None else bounds.describe()
         ask(f"Set the limit {limit} to {wanted}?", yes)
         changed = operations.change_everywhere(databases, limit, bounds, actor(by, reason))
     if json:

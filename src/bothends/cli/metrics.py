@@ -19,7 +19,9 @@ from bothends.telemetry import logs
 from bothends.telemetry.metrics import OF_DATABASES, text
 
 Port = Annotated[int | None, typer.Option("--port", min=0, max=65535, help="Serve /metrics on this port, and send alerts.")]
-Host = Annotated[str | None, typer.Option("--host", help="Listen on this address; default: metrics_host, or 127.0.0.1.")]
+Host = Annotated[
+    str | None, typer.Option("--host", help="The address to listen on. Defaults to the metrics_host setting, or 127.0.0.1.")
+]
 
 
 def metrics(
@@ -30,7 +32,11 @@ def metrics(
     host: Host = None,
     json: Json = False,
 ) -> None:
-    """Print or serve backlog, lag and dead letters for Prometheus. Works without a live relay or worker."""
+    """Print or serve Prometheus metrics.
+
+    The metrics include backlogs, consumer lag and dead letters. They are read from the databases and brokers, so they are
+    available even if no relay or worker is running.
+    """
     with console(app or app_option, {"metrics_host": host, "log_format": "json" if json else None}) as app_console:
         if port is not None:
             _serve(app_console.app, service, port)

@@ -12,13 +12,18 @@ from bothends.base.config.settings import EXAMPLES, seconds_of
 AppArgument = Annotated[str | None, typer.Argument(metavar="APP", hidden=True)]
 """The application as a positional argument. It still works, but help and docs show ``--app``."""
 AppOption = Annotated[
-    str | None, typer.Option("--app", metavar="APP", help="The application: module or module:name; default BOTHENDS_APP.")
+    str | None,
+    typer.Option(
+        "--app",
+        metavar="APP",
+        help="The application, as module or module:name. Defaults to BOTHENDS_APP, or to the app setting.",
+    ),
 ]
-ServiceOption = Annotated[str | None, typer.Option("--service", help="Only this service.")]
-Json = Annotated[bool, typer.Option("--json", help="One JSON document instead of text.")]
-Yes = Annotated[bool, typer.Option("--yes", help="Do not ask; needed where there is no terminal.")]
-By = Annotated[str | None, typer.Option("--by", help="Your name, for the audit row; default: the operating system's user.")]
-Reason = Annotated[str, typer.Option("--reason", help="Why; kept in the audit row.")]
+ServiceOption = Annotated[str | None, typer.Option("--service", help="Restrict the command to this service.")]
+Json = Annotated[bool, typer.Option("--json", help="Print one JSON document instead of text.")]
+Yes = Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation. Required if there is no terminal.")]
+By = Annotated[str | None, typer.Option("--by", help="Your name, for the audit log. Defaults to the operating system user.")]
+Reason = Annotated[str, typer.Option("--reason", help="The reason for the change, for the audit log.")]
 
 
 def duration_option(name: str, help: str, low: float = 0, high: float = math.inf) -> Any:
@@ -33,4 +38,4 @@ def duration_option(name: str, help: str, low: float = 0, high: float = math.inf
             raise typer.BadParameter(f"{text} is not in the range from {low:g} to {high:g} seconds")
         return seconds
 
-    return typer.Option(name, parser=parse, metavar="DURATION", help=f"{help}: seconds, or a duration such as 30m.")
+    return typer.Option(name, parser=parse, metavar="DURATION", help=f"{help}, in seconds or as a duration such as 30m.")

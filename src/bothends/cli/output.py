@@ -123,7 +123,7 @@ def note(text: str) -> None:
 def note_cut(lists: Iterable[Sized], limit: int) -> None:
     """Prints a note that there may be more rows, if any of the lists that a command has read is as long as its ``--limit``."""
     if any(len(rows) >= limit for rows in lists):
-        note(f"the list ends at its --limit of {limit}, so there may be more")
+        note(f"the list stops at --limit {limit}, so there may be more entries")
 
 
 def table(columns: Sequence[str], rows: Iterable[Sequence[object] | Mapping[str, object]], *, empty: str = "nothing") -> None:
@@ -204,7 +204,7 @@ def ask(question: str, yes: bool) -> None:
     import typer
 
     if not sys.stdin.isatty():
-        raise CliUsageError(f"{question} There is no terminal to ask at; give --yes")
+        raise CliUsageError(f"{question} There is no terminal for confirmation; add --yes")
     if not typer.confirm(escape_for_terminal(question), err=True):
         raise typer.Exit(1)
 

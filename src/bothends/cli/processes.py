@@ -18,35 +18,44 @@ _PLACEHOLDER_SERVICE = SimpleNamespace(name="supervisor", database=None, broker=
 """A placeholder for a service without settings in code, used to resolve the supervisor's settings. Importing ``Service`` would
 delay the start of the children."""
 
-Consumers = Annotated[str, typer.Option("--consumers", help="Only these, with commas: stock,inventory.audit.")]
-Processes = Annotated[int, typer.Option("--processes", min=1, max=PROCESSES_MAX, help="Worker processes.")]
+Consumers = Annotated[
+    str, typer.Option("--consumers", help="Run only these consumers, separated by commas: stock,inventory.audit.")
+]
+Processes = Annotated[int, typer.Option("--processes", min=1, max=PROCESSES_MAX, help="The number of worker processes.")]
 Member = Annotated[
     int | None,
     typer.Option(
         "--member",
         min=0,
         max=9999,
-        help="Number of the first worker process on this host, from 0: Kafka knows a process by it after a restart.",
+        help="The member number of the first worker process on this host, counting from 0. Kafka uses it to recognise a "
+        "process after a restart (static membership).",
     ),
 ]
-CreateTopics = Annotated[bool, typer.Option("--create-topics", help="Make missing topics (for development).")]
-StopTimeout = Annotated[float | None, duration_option("--stop-timeout", "How long a stop may take", 0, 86_400)]
+CreateTopics = Annotated[bool, typer.Option("--create-topics", help="Create missing topics (for development).")]
+StopTimeout = Annotated[float | None, duration_option("--stop-timeout", "The time limit for a graceful shutdown", 0, 86_400)]
 Adopt = Annotated[
     bool,
     typer.Option(
-        "--adopt", help="Confirm a move or a restore: of the outbox to this broker, or of the consumer groups to this database."
+        "--adopt",
+        help="After a move or a restore, confirm that the outbox now publishes to this broker, or that the consumer "
+        "groups now belong to this database.",
     ),
 ]
-DatabaseUrl = Annotated[str | None, typer.Option("--database", help="URL; wins over every other source.")]
-BrokerUrl = Annotated[str | None, typer.Option("--broker", help="URL; wins over every other source.")]
+DatabaseUrl = Annotated[str | None, typer.Option("--database", help="The database URL. Overrides the configured URL.")]
+BrokerUrl = Annotated[str | None, typer.Option("--broker", help="The broker URL. Overrides the configured URL.")]
 Source = Annotated[
     Literal["auto", "poll", "wal", "message"] | None,
-    typer.Option("--source", help="Where relays read: the outbox table, PostgreSQL's log, or messages in it."),
+    typer.Option(
+        "--source",
+        help="How relays read events. `poll`: query the outbox table. `wal`: read its rows from PostgreSQL's write-ahead "
+        "log. `message`: read events that are written only to that log. `auto`: `wal` if possible, otherwise `poll`.",
+    ),
 ]
 MetricsPort = Annotated[
     int | None, typer.Option("--metrics-port", min=0, max=65535, help="Serve /metrics, /livez and /readyz on this port.")
 ]
-JsonLogs = Annotated[bool, typer.Option("--json", help="Log lines as JSON.")]
+JsonLogs = Annotated[bool, typer.Option("--json", help="Write the log output as JSON lines.")]
 
 
 def relay(
@@ -63,7 +72,10 @@ def relay(
     json: JsonLogs = False,
     metrics_port: MetricsPort = None,
 ) -> None:
-    """Publish what waits in each outbox of APP. Any number of relays share the work."""
+    """Publish events from the outbox to the broker.
+
+    You can run any number of relays. They share the work.
+    """
     flags = _flags(create_topics, stop_timeout, database, broker, json, metrics_port, source)
     _supervise(context.obj, app or app_option, flags, service=service, relays=True, workers=0, adopt=adopt)
 
@@ -84,7 +96,7 @@ def work(
     json: JsonLogs = False,
     metrics_port: MetricsPort = None,
 ) -> None:
-    """Handle events with each consumer of APP."""
+    """Run workers that handle the consumers' events."""
     flags = _flags(create_topics, stop_timeout, database, broker, json, metrics_port)
     _supervise(
         context.obj,
@@ -116,7 +128,7 @@ def run(
     json: JsonLogs = False,
     metrics_port: MetricsPort = None,
 ) -> None:
-    """Relay and workers of APP in one command."""
+    """Run a relay and workers together."""
     flags = _flags(create_topics, stop_timeout, database, broker, json, metrics_port, source)
     _supervise(
         context.obj,

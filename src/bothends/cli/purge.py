@@ -26,13 +26,18 @@ def purge(
     reason: Reason = "",
     yes: Yes = False,
     json: Json = False,
-    history: Annotated[bool, typer.Option(help="Closed dead letters, settled effects and audit rows too.")] = True,
+    history: Annotated[
+        bool, typer.Option(help="Also remove old closed dead letters, records of finished external calls, and audit rows.")
+    ] = True,
 ) -> None:
-    """Remove inbox rows older than their retention, and old history. Workers do the same by themselves."""
+    """Remove inbox rows and history that are past their retention.
+
+    Running workers also do this automatically.
+    """
     total = operations.PurgeStatistics()
     kept = dict[str, float | None]()
     with console(app or app_option) as app_console:
-        ask("Remove what is older than its retention?", yes)
+        ask("Remove all rows that are older than their retention period?", yes)
         for declared in app_console.app.chosen(service):
             database, purged = app_console.database(declared), operations.PurgeStatistics()
             keeps = dict[str, float | None]()

@@ -27,13 +27,19 @@ def list_(limit: Limit = 100, app_: AppOption = None, service: ServiceOption = N
 
 @app.command()
 def show(
-    id: Annotated[str, typer.Argument(metavar="ID")], app_: AppOption = None, service: ServiceOption = None, json: Json = False
+    id: Annotated[str, typer.Argument(metavar="ID", help="The request's ID.")],
+    app_: AppOption = None,
+    service: ServiceOption = None,
+    json: Json = False,
 ) -> None:
-    """Show one request and its reply, also if its caller has given up or died."""
+    """Show one request and its reply.
+
+    This works even if the caller has timed out or crashed.
+    """
     rows = _read(app_, service, id, 1)
     if not rows:
         raise OperatorTargetNotFound(
-            f"there is no request {id}: it was never sent, or was purged; `bothends requests list` shows the latest"
+            f"there is no request {id}: it was never sent, or was purged; `bothends requests list` shows the latest requests"
         )
     if json:
         as_json(rows)

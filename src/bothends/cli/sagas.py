@@ -20,21 +20,23 @@ from bothends.service.sagas.definition import AbortRequested
 app = typer.Typer(no_args_is_help=True)
 
 Name = Annotated[str, typer.Argument(metavar="SAGA", help="The saga's name.")]
-AnyName = Annotated[str | None, typer.Argument(metavar="[SAGA]", help="The saga's name; default: all.")]
+AnyName = Annotated[str | None, typer.Argument(metavar="[SAGA]", help="The saga's name. Defaults to all sagas.")]
 Key = Annotated[str, typer.Argument(metavar="KEY", help="The instance's key.")]
 
 
 @app.command("list")
 def list_(
     saga: AnyName = None,
-    stuck: Annotated[bool, typer.Option("--stuck", help="Only those that `health` reports.")] = False,
-    all_: Annotated[bool, typer.Option("--all", help="Also those that are closed.")] = False,
+    stuck: Annotated[
+        bool, typer.Option("--stuck", help="List only the instances that `bothends health` reports as stuck.")
+    ] = False,
+    all_: Annotated[bool, typer.Option("--all", help="Also list closed instances.")] = False,
     limit: Limit = 100,
     app_: AppOption = None,
     service: ServiceOption = None,
     json: Json = False,
 ) -> None:
-    """List the open instances, by key."""
+    """List the open saga instances, sorted by key."""
     with console(app_) as app_console:
         lists = [
             [instances.summary(row) for row in islice(instances.rows("stuck" if stuck else "all" if all_ else "open"), limit)]
@@ -76,12 +78,16 @@ def abort(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Abort instances, and undo their steps. One that has not started is dropped with its events. Exit 1 if one is refused."""
+    """Abort saga instances and compensate their steps.
+
+    An instance that has not started is dropped, together with its events. Exits with status 1 if any instance cannot be
+    aborted.
+    """
     rows: list[dict[str, str | None]] = []
     with console(app_) as app_console:
         instances = SagaInstanceAdmin(app_console, saga)
         if AbortRequested not in instances.definition.handlers:
-            output.note("the saga has no handler for AbortRequested, so no event tells others of the abort")
+            output.note("the saga has no handler for AbortRequested, so no event will notify other services of the abort")
         output.ask(f"Abort {amount(len(keys), 'instance')} of {instances.name}?", yes)
         for key in keys:
             try:
@@ -99,18 +105,24 @@ def abort(
 def resolve(
     saga: Name,
     key: Key,
-    step: Annotated[str, typer.Argument(metavar="STEP", help="As `sagas show` names it.")],
-    done: Annotated[bool, typer.Option("--done/--not-done", help="Whether the command has had its effect.")],
+    step: Annotated[str, typer.Argument(metavar="STEP", help="The step's name, as `bothends sagas show` prints it.")],
+    done: Annotated[bool, typer.Option("--done/--not-done", help="Whether the step's command took effect.")],
     app_: AppOption = None,
     by: By = None,
     reason: Reason = "",
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Say what became of a command that will never be answered. Its step is given up, and undone if it is done."""
+    """Record the outcome of a step that will never get a reply.
+
+    The saga gives up on the step, and compensates it if you pass --done. If the saga is waiting for a compensation, carry out
+    the compensation manually and pass --done.
+    """
     with console(app_) as app_console:
         instances = SagaInstanceAdmin(app_console, saga)
-        output.note("this does not stop the command; discard its dead letter first, or it can still have its effect")
+        output.note(
+            "this does not cancel the step's command; discard its dead letter first, or the command can still take effect"
+        )
         output.ask(f"Record that {step!r} of {key!r} is {'done' if done else 'not done'}?", yes)
         status = instances.resolve(key, step, actor(by, reason), is_done=done)
     if json:
@@ -121,8 +133,11 @@ def resolve(
 
 @app.command()
 def check(saga: AnyName = None, app_: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
-    """Search all that this code can make of the open instances. It only reads. Exit 1 where something is found, and 3 where
-    there is no proof."""
+    """Check the current saga code against the open instances.
+
+    The check explores every state that each open instance can reach, and does not change any data. Exits with status 1 if there
+    are findings, and with status 3 if there are none but the check is incomplete.
+    """
     from bothends.explorer.findings.documents import as_dict
     from bothends.explorer.sagas import check_rows
 

@@ -21,34 +21,46 @@ def apply_(
     app_option: AppOption = None,
     service: ServiceOption = None,
     json: Json = False,
-    to: Annotated[int | None, typer.Option("--to", min=0, help="Version to go to, up or down; default: the newest.")] = None,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before a downgrade; it needs this off a terminal.")] = False,
+    to: Annotated[
+        int | None, typer.Option("--to", min=0, help="The version to upgrade or downgrade to. Defaults to the newest.")
+    ] = None,
+    yes: Annotated[
+        bool,
+        typer.Option(
+            "--yes", help="Do not ask for confirmation before a downgrade. Required for a downgrade if there is no terminal."
+        ),
+    ] = False,
 ) -> None:
-    """Create or upgrade the tables of bothends in each database of APP. Several such commands may run at once.
+    """Create or upgrade the bothends tables in each database.
 
-    A downgrade (--to) drops tables with their rows: it says what would be lost, and asks.
+    It is safe to run this command in several processes at the same time.
+
+    A downgrade with --to drops tables and their rows. The command first shows what would be lost, and asks for confirmation.
     """
     schemas = operations.tables_of(load(app_name(app_ or app_option)), service)
     for notice in operations.not_rolling([tables.store for tables in schemas], to):
         note(notice)
     if to is not None and not yes and (lost := operations.losses([tables.store for tables in schemas], to)):
-        ask(f"{' '.join(lost)} Go on?", yes=False)  # once for all databases, before any is changed
+        ask(f"{' '.join(lost)} Continue?", yes=False)  # once for all databases, before any is changed
     rows = []
     for tables in schemas:  # print each result at once, since the next migration may be refused
         with progress(f"migrating the tables of {tables.service}", None):
             rows.append(row := operations.apply(tables, to))
-        unchanged = "a later release has migrated the tables, and this one can run on them" if row["newer"] else "up to date"
+        unchanged = "a later release has migrated the tables, and this release can use them" if row["newer"] else "up to date"
         if not json:
             say(f"{row['service']}: {', '.join(row['applied']) or unchanged} ({row['database']})")
         if not json and row["slot"]:
-            say(f"{row['service']}: the slot {row['slot']} keeps messages from now on")
+            say(f"{row['service']}: the replication slot {row['slot']} retains messages from now on")
     if json:
         as_json(rows)
 
 
 @app.command("status")
 def status_(app_: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
-    """Show the version of the tables in each database. Exit 1 if this bothends cannot run on one."""
+    """Show the version of the bothends tables in each database.
+
+    Exits with status 1 if the installed release of bothends cannot use the tables in one of the databases.
+    """
     rows = []
     for tables in operations.tables_of(load(app_name(app_ or app_option)), service):
         shape = schema.shape(tables.store)
@@ -81,15 +93,23 @@ def sql_(
     grants: Annotated[
         str,
         typer.Option(
-            "--grants", help="app=ROLE,relay=ROLE: rights for a role that adds events, and for one that relays and works."
+            "--grants",
+            help="Also print GRANT statements, given as app=ROLE,relay=ROLE. The app role adds events, and the relay role "
+            "runs relays and workers.",
         ),
     ] = "",
-    since: Annotated[int, typer.Option("--since", min=0, help="The version that the database has.")] = 0,
+    since: Annotated[
+        int,
+        typer.Option("--since", min=0, help="Print only the migrations after this version, which the database already has."),
+    ] = 0,
     first_line: Annotated[
-        bool, typer.Option("--first-line", help="The database has the tables of the first release, whatever its version says.")
+        bool,
+        typer.Option(
+            "--first-line", help="Migrate from the tables of the first bothends release, regardless of the recorded version."
+        ),
     ] = False,
 ) -> None:
-    """Print the migrations as SQL, for a person or a migration tool."""
+    """Print the migrations as SQL, to review or apply yourself."""
     roles = _roles(grants)
     for name, store, _ in operations.tables_of(load(app_name(app_ or app_option)), service):
         print(f"-- service {name}, {store.dialect.name}")
@@ -104,6 +124,6 @@ def _roles(text: str) -> list[tuple[str, str]]:
     for part in filter(None, text.split(",")):
         what, _, role = part.partition("=")
         if what not in ("app", "relay", "work") or not role:
-            raise CliUsageError("--grants takes app=ROLE, relay=ROLE and work=ROLE, with commas")
+            raise CliUsageError("--grants takes app=ROLE, relay=ROLE and work=ROLE, separated by commas")
         roles.append((role, what))
     return roles

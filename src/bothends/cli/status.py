@@ -28,8 +28,15 @@ _TYPES_SHOWN = 5
 
 
 def status(app: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
-    """Show how many events wait and how old they are, how far consumers are behind, what runs for long, what is parked and
-    dead, and when the backlog will be done."""
+    """Show the backlog of each outbox and consumer.
+
+    For each outbox, the output shows how many events are waiting to be published, and their age. For each consumer, it shows
+    the unread messages at the broker (lag), the messages that are stored for a later retry (parked), the keys that a dead
+    letter blocks (held), the dead letters, and the estimated time to drain the backlog. Long-running handlers are listed too.
+
+    Consumers with messages that wait for a limit or an outage come first, with the number of those messages in the `drained`
+    column.
+    """
     with console(app or app_option) as app_console:
         numbers = read(app_console, service, status_hooks())
         keeps = any(declared.outbox_keep is not None for declared in app_console.app.services)
@@ -49,8 +56,9 @@ def status(app: AppArgument = None, app_option: AppOption = None, service: Servi
     _print_verified(numbers["consumers"], keeps=keeps)
     for group, records in numbers["abandoned"].items():
         say(
-            f"group {group} has no live worker, so the broker keeps {amount(records, 'record')} that it has not read; "
-            f"if it is gone for good: bothends consumers forget {shlex.quote(group)}{app_options(app or app_option)}"
+            f"group {group} has no live worker, so the broker keeps {amount(records, 'record')} that it has not read; if its "
+            "consumer was removed permanently, run: bothends consumers forget "
+            f"{shlex.quote(group)}{app_options(app or app_option)}"
         )
     already_printed = {f"{outbox['name']}: {outbox['error']}" for outbox in numbers["outboxes"] if "error" in outbox}
     for problem in numbers["problems"]:
@@ -78,7 +86,8 @@ def _print_outbox(outbox: OutboxStatus) -> None:
 
 
 def _print_consumers(numbers: AppStatus) -> None:
-    """Prints the table of consumers, and names those that no worker of this application serves."""
+    """Prints the table of consumers, with the most waiting messages first, and names the consumers that no worker of this
+    application serves."""
     table(
         ("consumer", "lag", "handled/s", "drained", "parked keys", "parked", "held", "dead", "oldest dead", "owner"),
         [
@@ -86,7 +95,7 @@ def _print_consumers(numbers: AppStatus) -> None:
                 c["consumer"],
                 c["lag"],
                 c["processed_per_s"],
-                "not known" if c["lag"] is None else _drained(c["drain_s"], c["parked"] or c["waiting"] or c["held_keys"]),
+                _consumer_drained(c),
                 c["parked_keys"],
                 c["parked"],
                 c["held_keys"],
@@ -94,7 +103,7 @@ def _print_consumers(numbers: AppStatus) -> None:
                 duration(c["oldest_dead_age_s"]),
                 c["owner"],
             ]
-            for c in numbers["consumers"]
+            for c in sorted(numbers["consumers"], key=lambda consumer: -consumer["waiting"])
         ],
         empty="consumers: not known" if any("error" in o for o in numbers["outboxes"]) else "no consumers are declared",
     )
@@ -121,24 +130,27 @@ def _print_details(consumer: ConsumerStatus, app: str | None) -> None:
     for trouble in consumer["troubles"]:
         say(f"{consumer['consumer']}: {trouble['what']}")
     if consumer["waiting"]:
-        say(f"{consumer['consumer']}: {amount(consumer['waiting'], 'message waits', 'messages wait')} at no attempt")
+        say(
+            f"{consumer['consumer']}: {amount(consumer['waiting'], 'message is', 'messages are')} waiting in the database "
+            "without using a retry"
+        )
     for wait in consumer["limits"]:
         say(describe_wait(wait))
     for outage in consumer["outages"]:
         say(f"{consumer['consumer']}: {describe_outage(outage)}")
     if consumer["parked_full"]:
-        say(f"{consumer['consumer']} takes in nothing new: the limit of parked messages is reached")
+        say(f"{consumer['consumer']} has stopped fetching new messages: it has reached the limit of parked messages")
     for run in consumer["exclusive"]:
         say(
-            f"{consumer['consumer']} runs message {run['id']!r} exclusively, for {duration(run['age_s'])} so far: its "
-            "process crashed repeatedly while it ran, so the other handlers there wait until it ends"
+            f"{consumer['consumer']} runs message {run['id']!r} exclusively, for {duration(run['age_s'])} so far: the process "
+            "crashed repeatedly while handling this message, so its other handlers wait until the message is finished"
         )
     if ignored := [f"{entry['type']} ({duration(entry['age_s'])} ago)" for entry in consumer["ignored_types"]]:
         missing = consumer["never_received_types"]
         never_received = f"; never received: {_first_types(missing)}" if missing else ""
         say(f"{consumer['consumer']} ignored types without a handler: {_first_types(ignored)}{never_received}")
         command = f"bothends consumers reset {consumer['consumer']} --to earliest{app_options(app)}"
-        say(f"  to handle them once they have a handler: {command}")
+        say(f"  to handle these events after you add a handler: {command}")
 
 
 def _print_verified(consumers: list[ConsumerStatus], *, keeps: bool) -> None:
@@ -185,11 +197,11 @@ def _print_sources(outbox: OutboxStatus) -> None:
     reading = Counter((relay["source"], relay["reason"]) for relay in outbox["relays"])
     for (source, reason), count in sorted(reading.items()):
         if source != "poll" or reason:
-            what = {"poll": "polls", "standby": "stands by"}.get(source, f"reads the log ({source})")
-            several = {"poll": "poll", "standby": "stand by"}.get(source, f"read the log ({source})")
+            what = {"poll": "polls", "standby": "stands by"}.get(source, f"reads the write-ahead log ({source})")
+            several = {"poll": "poll", "standby": "stand by"}.get(source, f"read the write-ahead log ({source})")
             say(f"  {amount(count, f'relay {what}', f'relays {several}')}" + (f": {reason}" if reason else ""))
     for slot in outbox["slots"]:
-        held = "" if slot["retained_bytes"] is None else f", holds back {size(slot['retained_bytes'])} of the log"
+        held = "" if slot["retained_bytes"] is None else f", retains {size(slot['retained_bytes'])} of WAL"
         read = "" if slot["active"] or slot["wal_status"] == "missing" else ", no relay reads it"
         carries = slot["carries"] + (", temporary" if slot["temporary"] else "")
         say(f"  slot {slot['slot']} for {carries}: {slot['wal_status']}{held}{read}")
@@ -198,12 +210,22 @@ def _print_sources(outbox: OutboxStatus) -> None:
 def _outbox_drained(outbox: OutboxStatus) -> str:
     if outbox["debezium"]:
         if (count := outbox["debezium"]["unconfirmed"]) is None:
-            return "what waits for Debezium is not known (this role cannot read debezium_outbox)"
+            return "Debezium's backlog is unknown (this role cannot read debezium_outbox)"
         return f"Debezium has not confirmed {count}"
     in_log = outbox["in_log_bytes"]
     if in_log is None:
         return _drained(outbox["drain_s"], outbox["held"])
-    return f"what waits in the log is not counted (its slot holds back {size(in_log)})"
+    return f"events in the write-ahead log are not counted (the slot retains {size(in_log)})"
+
+
+def _consumer_drained(consumer: ConsumerStatus) -> str:
+    """Returns the consumer's cell in the ``drained`` column. The cell also shows the messages that wait for a limit or an
+    outage, which no other column counts. A column of their own would move the columns that scripts read."""
+    if consumer["waiting"]:
+        return f"no: {consumer['waiting']} waiting"
+    if consumer["lag"] is None:
+        return "not known"
+    return _drained(consumer["drain_s"], consumer["parked"] or consumer["held_keys"])
 
 
 def _drained(left: float | None, set_aside: int) -> str:
@@ -217,7 +239,10 @@ def _drained(left: float | None, set_aside: int) -> str:
 
 
 def health(app: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
-    """Show problems that need attention now, each with its fix. Exit 1 if there is one."""
+    """Show the problems that need attention now.
+
+    Each problem is shown with its fix. Exits with status 1 if there are any problems.
+    """
     with console(app or app_option) as app_console:
         numbers = read(app_console, service, status_hooks())
         unreachable = {outbox["name"] for outbox in numbers["outboxes"] if "error" in outbox}
@@ -234,7 +259,7 @@ def health(app: AppArgument = None, app_option: AppOption = None, service: Servi
             about = ", ".join(filter(None, [since, problem.owner and f"owner: {problem.owner}"]))
             say(
                 f"{problem.where}: {problem.what}{about and f' ({about})'}\n  do: {problem.fix}"
-                + (f", and the runbook: {problem.runbook}" if problem.runbook else "")
+                + (f", and see the runbook: {problem.runbook}" if problem.runbook else "")
             )
         if not problems:
             say("healthy")
@@ -243,7 +268,10 @@ def health(app: AppArgument = None, app_option: AppOption = None, service: Servi
 
 
 def config(app: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
-    """Show each setting and where it came from, with secrets masked."""
+    """Show each setting's value and where it came from.
+
+    Secrets are masked.
+    """
     loaded = load(app_name(app or app_option))
     chosen = loaded.chosen(service)
     unknown = unknown_variables(loaded.services)
@@ -263,7 +291,7 @@ def config(app: AppArgument = None, app_option: AppOption = None, service: Servi
         say(f"service {declared.name}")
         table(("setting", "value", "from"), shown(loaded.settings[declared.name]))
     for name in unknown:
-        say(f"{name} sets nothing: no setting has this name")
+        say(f"{name} is ignored: no setting has this name")
 
 
 def running(
@@ -274,12 +302,15 @@ def running(
     service: ServiceOption = None,
     json: Json = False,
 ) -> None:
-    """List the handlers, tasks and jobs that run now, the longest running first."""
+    """List the handlers, tasks and jobs that are running now.
+
+    The longest-running calls come first.
+    """
     with console(app or app_option) as app_console:
         places = app_console.places(consumer, service)
         rows = longest_first([row for database, name in places for row in runs(app_console, database, name, service)])
     if len(rows) > limit:
-        note(f"these are the {limit} longest of {len(rows)} runs; a higher --limit shows more")
+        note(f"these are the {limit} longest of {len(rows)} running calls; raise --limit to see more")
     if json:
         as_json(rows[:limit])
     else:
@@ -292,7 +323,7 @@ def print_long_runs(consumers: Sequence[ConsumerStatus], app: str | None) -> Non
         say()
         _print(rows)
         if (count := sum(consumer["running"] for consumer in consumers)) > len(rows):
-            say(f"{count} runs in all: bothends running{app_options(app)}")
+            say(f"to list all {count} running calls: bothends running{app_options(app)}")
 
 
 def _print(rows: Sequence[Run]) -> None:

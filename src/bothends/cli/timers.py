@@ -20,29 +20,40 @@ from bothends.stores.timers.scheduled_rows import ScheduledEventRow
 
 app = typer.Typer(no_args_is_help=True)
 
-EventId = Annotated[str | None, typer.Argument(metavar="[ID]")]
+EventId = Annotated[str | None, typer.Argument(metavar="[ID]", help="The ID of the scheduled event.")]
 Timer = Annotated[
-    str | None, typer.Option("--timer", metavar="NAME", help="The timer of this name, in place of an event's ID.")
+    str | None, typer.Option("--timer", metavar="NAME", help="Select the timer with this name, instead of an event ID.")
 ]
-Source = Annotated[str | None, typer.Option("--source", help="The events of this source, and not those of the application.")]
-_TIME = "a time with its zone, or a duration from now such as 2h"
+Source = Annotated[
+    str | None, typer.Option("--source", help="Select the events of this source, instead of the application's own events.")
+]
+_TIME = "a time with a time zone, or a duration from now such as 2h"
 _STATES = {"waiting": None, "in_outbox": "no relay has read it yet", "task_cancelled": "the call is cancelled"}
 
 
 @app.command("list")
 def list_(
-    since: Annotated[str | None, typer.Option("--since", metavar="TIME", help=f"Due from then on: {_TIME}.")] = None,
-    until: Annotated[str | None, typer.Option("--until", metavar="TIME", help="Due up to then.")] = None,
-    key: Annotated[str | None, typer.Option("--key", metavar="KEY", help="Only this ordering key.")] = None,
-    name: Annotated[str | None, typer.Option("--name", help="Only this type of event, task or timer.")] = None,
+    since: Annotated[
+        str | None, typer.Option("--since", metavar="TIME", help=f"List entries that are due at or after this time: {_TIME}.")
+    ] = None,
+    until: Annotated[
+        str | None, typer.Option("--until", metavar="TIME", help="List entries that are due up to this time.")
+    ] = None,
+    key: Annotated[str | None, typer.Option("--key", metavar="KEY", help="List entries with this ordering key.")] = None,
+    name: Annotated[
+        str | None, typer.Option("--name", help="List entries with this event type, task name or timer name.")
+    ] = None,
     limit: Limit = 100,
-    after: Annotated[str | None, typer.Option("--after", metavar="NEXT", help="Go on where a list has ended.")] = None,
+    after: Annotated[
+        str | None,
+        typer.Option("--after", metavar="NEXT", help="Continue a previous list, from the value that it printed at its end."),
+    ] = None,
     source: Source = None,
     app_: AppOption = None,
     service: ServiceOption = None,
     json: Json = False,
 ) -> None:
-    """List timers and delayed events, the first one due first."""
+    """List timers and delayed events, the earliest due first."""
     search = ScheduledEventFilter(since, until, None if key is None else parse(key), _storable(name))
     with console(app_) as app_console, progress("searching", None) as advance:
         where = _places(app_console, service, source)
@@ -62,12 +73,12 @@ def _print_list(rows: list[Scheduled], last: Page) -> None:
     table(
         ("due", "in", "name", "key", "timer", "id", "note"),
         [[row["due_at"], _time_left(row), row["name"], row["key"], row["timer"], row["id"], _note_on(row)] for row in rows],
-        empty="nothing is scheduled that fits",
+        empty="no scheduled events match",
     )
     for text in last["notes"]:
         note(text)
     if last["next"] is not None:
-        note(f"the list ends at its --limit; to go on, add --after {last['next']}")
+        note(f"the list stops at --limit; to continue, add --after {last['next']}")
 
 
 def _note_on(row: Scheduled) -> str | None:
@@ -91,7 +102,9 @@ def show(
     with console(app_) as app_console:
         event = _find(_places(app_console, service, source), event_id, timer)
         if event is None:
-            raise OperatorTargetNotFound(f"{timer or event_id!r} is not scheduled; `bothends scheduled list` shows what is")
+            raise OperatorTargetNotFound(
+                f"{timer or event_id!r} is not scheduled; `bothends scheduled list` shows the scheduled events"
+            )
         [row] = scheduled.described([event])
         body, headers = scheduled.content_of(event)
     pairs = [[name, as_text(value) or shown(value)] for name, value in headers]
@@ -122,11 +135,14 @@ def cancel(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Cancel a timer or delayed event, so that it is never published. Exit 1 if it is too late, has changed, or is gone."""
+    """Cancel a timer or delayed event before it is published.
+
+    Exits with status 1 if it is too late to cancel the event, or if the event has changed or is no longer scheduled.
+    """
     who = actor(by, reason)
     with console(app_) as app_console:
         event = _find(_places(app_console, service, source), event_id, timer)
-        outcome = _steer(event, "Cancel {} for good?", scheduled_actions.cancel_all, who, yes=yes)
+        outcome = _steer(event, "Cancel {} permanently?", scheduled_actions.cancel_all, who, yes=yes)
     _report(event, event_id, timer, outcome, app_, json=json)
 
 
@@ -142,7 +158,10 @@ def run(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Fire a timer or publish a delayed event now. Exit 1 if it is due anyway, or it has changed or is gone."""
+    """Fire a timer or publish a delayed event now.
+
+    Exits with status 1 if the event is already due, has changed, or is no longer scheduled.
+    """
     who = actor(by, reason)
     with console(app_) as app_console:
         event = _find(_places(app_console, service, source), event_id, timer)
@@ -162,7 +181,7 @@ def _storable(text: str | None) -> str | None:
 
 def _find(where: Places, event_id: str | None, timer: str | None) -> ScheduledEventMatch | None:
     if (event_id is None) == (timer is None):
-        raise CliUsageError("give one event's ID, or --timer NAME")
+        raise CliUsageError("pass either one event ID or --timer NAME")
     return scheduled.find(where, _storable(event_id), _storable(timer))
 
 
@@ -200,5 +219,9 @@ def _report(
     else:
         echo(summary)
         if outcome is scheduled_actions.NOT_SCHEDULED and event_id is not None:
-            note(copyable("`bothends trace ID` tells what became of an event. For a timer's name, give --timer NAME", app_))
+            note(
+                copyable(
+                    "`bothends trace ID` shows what happened to an event. To select a timer by name, use --timer NAME", app_
+                )
+            )
     raise typer.Exit(0 if outcome.is_done else 1)

@@ -21,9 +21,12 @@ _SHAPES = {"service": '["{}"]', "event": '(["{}"])', "consumer": '[["{}"]]'}
 
 @app.command("check")
 def check_(app_: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
-    """Check that the broker has each topic of APP: those that the code declares, those of events that wait in the outbox,
-    and each service's default topic. On a broker with queues also check each consumer's. Exit 1 if one that is needed is
-    missing."""
+    """Check that the application's topics exist at the broker.
+
+    This checks the topics that the code declares, the topics of events that are waiting in the outbox, and each service's
+    default topic. On a broker with queues, it also checks each consumer's queues. Exits with status 1 if a required topic or
+    queue is missing or unusable.
+    """
     rows: list[dict[str, Any]] = []
     with console(app_ or app_option) as app_console:
         for declared, name, use in operations.in_use(app_console, service, note):
@@ -59,9 +62,9 @@ def check_(app_: AppArgument = None, app_option: AppOption = None, service: Serv
         lines = [row if row["needed"] or row["state"] in ("ok", "unread") else row | {"state": "not needed"} for row in rows]
         table(("topic", "service", "used by", "state", "partitions", "detail"), lines)
         if any(r["state"] == "missing" and r["needed"] for r in rows):
-            say(copyable("`bothends topics create` makes those that are missing", app_ or app_option))
+            say(copyable("`bothends topics create` creates the missing topics and queues", app_ or app_option))
         for row in dropped:
-            say(f"{row['detail']} is not read, and goes on filling: {UNREAD_FIX}")
+            say(f"{row['detail']} is no longer read, and keeps growing: {UNREAD_FIX}")
     raise typer.Exit(0 if all(r["state"] == "ok" or not r["needed"] for r in rows) else 1)
 
 
@@ -86,14 +89,17 @@ def _unread_rows(app_console: AdminSession, service: str | None) -> list[dict[st
 
 @app.command("create")
 def create_(app_: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
-    """Create the missing topics of APP: those that its code declares, and those of events that wait in its outbox. On a
-    broker with queues also create each consumer's, which gets the events that are published from then on."""
+    """Create the application's missing topics.
+
+    This creates the topics that the code declares, and the topics of events that are waiting in the outbox. On a broker with
+    queues, it also creates each consumer's queues. A new queue receives only the events that are published after its creation.
+    """
     with console(app_ or app_option) as app_console:
         created, existing = _create(app_console, service)
     if json:
         as_json({"created": created, "there": existing})
     else:
-        say(f"created: {', '.join(created) or 'none'}; there already: {', '.join(existing) or 'none'}")
+        say(f"created: {', '.join(created) or 'none'}; already existed: {', '.join(existing) or 'none'}")
 
 
 def _create(app_console: AdminSession, service: str | None) -> tuple[list[str], list[str]]:
@@ -121,14 +127,17 @@ def recover_(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Go on with a broker that has lost its topics, or with another broker: create the topics and queues of APP, move its
-    outboxes to this broker, and let its consumers begin at the first record wherever their position is gone. Stop relays and
-    workers first. `outbox resend --first` then brings back the events."""
+    """Recover after the broker lost its topics or was replaced.
+
+    Stop all relays and workers first. The command creates the application's topics and queues, assigns its outboxes to this
+    broker, and resets each consumer whose position was lost to the first record. Afterwards, run `bothends outbox resend
+    --first` to restore the events.
+    """
     with console(app_) as app_console:
         broker_recovery.check_stopped(app_console, service)
         services = [declared for declared in app_console.app.chosen(service) if operations.needs_broker(declared)]
         urls = sorted({mask(app_console.answering_broker(declared).url) for declared in services})
-        ask(f"Go on with the broker {', '.join(urls)}?", yes)
+        ask(f"Continue with the broker {', '.join(urls)}?", yes)
         created, _ = _create(app_console, service)
         who = actor(by, reason)
         moved = [
@@ -145,15 +154,18 @@ def recover_(
         f"{', '.join(reset) or 'none'}"
     )
     command = "bothends outbox resend --first --all-consumers --since TIME"
-    say(copyable(f"before the relays start, `{command}` sends again what may be lost", app_))
+    say(copyable(f"before you start the relays, run `{command}` to resend the events that may have been lost", app_))
 
 
 @app.command("resources")
 def resources_(
     app_: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False
 ) -> None:
-    """Print what `topics create` would make at a broker with queues, and the least rights of relays and workers, for teams that
-    create them with Terraform or the like."""
+    """Print the resources needed on a broker with queues.
+
+    The output lists what `bothends topics create` would create, and the minimum permissions for relays and workers. Use it if
+    you manage the broker with a tool such as Terraform.
+    """
     with console(app_ or app_option) as app_console:
         listed = resources(app_console, service, note)
     if json:
@@ -167,15 +179,18 @@ def resources_(
 
 @app.command("delete")
 def delete_(
-    topics: Annotated[list[str], typer.Argument(metavar="TOPIC...")],
+    topics: Annotated[list[str], typer.Argument(metavar="TOPIC...", help="The topics to delete.")],
     app_: AppOption = None,
     by: By = None,
     reason: Reason = "",
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Delete topics of APP with every event in them, and the consumer groups of APP that read no other topic. For test
-    environments: nothing brings the events back. Stop relays and workers first."""
+    """Delete topics and all of their events.
+
+    This also deletes the application's consumer groups that read no other topic. The command is meant for test environments,
+    and cannot be undone. Stop all relays and workers first.
+    """
     with console(app_) as app_console:
         users = operations.users_of(app_console, topics, note)
         ask(f"Delete {', '.join(sorted(users))}, with every event in them?", yes)
@@ -191,17 +206,22 @@ def map_(
     app_: AppArgument = None,
     app_option: AppOption = None,
     service: ServiceOption = None,
-    newest: Annotated[int, typer.Option("--newest", min=1, help="Records to read of each partition.")] = 1_000,
-    mermaid: Annotated[bool, typer.Option("--mermaid", help="A Mermaid flowchart, for Markdown pages.")] = False,
+    newest: Annotated[
+        int, typer.Option("--newest", min=1, help="How many of the newest records to read from each partition.")
+    ] = 1_000,
+    mermaid: Annotated[bool, typer.Option("--mermaid", help="Print a Mermaid flowchart, for use in Markdown.")] = False,
     json: Json = False,
 ) -> None:
-    """Show which services add each event, according to the topics' newest records, and which consumers of APP handle it.
-    Other applications may handle it too."""
+    """Show the producers and consumers of each event type.
+
+    The producers are found in the newest records of each topic. Only this application's consumers are shown, although other
+    applications may handle the same events.
+    """
     with console(app_ or app_option) as app_console:
         flows = operations.flows(app_console, service, newest)
         name = app_console.app.name
         if not all(map(app_console.has_positions, app_console.app.chosen(service))):
-            note("a broker with queues keeps no log, so it does not show who adds an event")
+            note("a broker with queues does not retain delivered events, so their producers cannot be shown")
     if json:
         as_json([flow._asdict() for flow in flows])
     elif mermaid:

@@ -16,17 +16,22 @@ SHOWN_MAX = 20
 
 
 def trace(
-    event_id: Annotated[str | None, typer.Argument(metavar="[ID]")] = None,
-    key: Annotated[str | None, typer.Option("--key", help="The events of this key, an order's number for instance.")] = None,
-    newest: Annotated[int, typer.Option("--newest", min=1, help="With --key: records to read of each partition.")] = 10_000,
+    event_id: Annotated[str | None, typer.Argument(metavar="[ID]", help="The event's ID.")] = None,
+    key: Annotated[str | None, typer.Option("--key", help="Trace the events with this key, such as an order number.")] = None,
+    newest: Annotated[
+        int, typer.Option("--newest", min=1, help="With --key, how many of the newest records to read from each partition.")
+    ] = 10_000,
     app: AppOption = None,
     service: ServiceOption = None,
     json: Json = False,
 ) -> None:
-    """Show the life of one event, in order of time: outbox, inboxes, retries, dead letters, effects, and the events that it
-    caused."""
+    """Show the history of one event, or of the events of a key.
+
+    The history is in time order. It covers the outbox, inboxes, retries, dead letters, external calls, and any further events
+    that the event caused.
+    """
     if (event_id is None) == (key is None):
-        raise CliUsageError("trace takes one event's ID, or --key KEY")
+        raise CliUsageError("trace needs either one event ID or --key KEY")
     with console(app) as app_console:
         if event_id is not None:
             rows = of_event(app_console, service, event_id)
@@ -35,11 +40,11 @@ def trace(
             elif rows:
                 _say(rows)
             else:
-                say(f"nothing is known of {event_id}: it was never added, or it was purged since")
+                say(f"no record of event {event_id} was found: it was never added, or it has been purged")
                 if any(declared.outbox_keep is not None for declared in app_console.app.services):
                     say(
-                        "or it was lost on its way: `bothends missing list` names such events, and `bothends outbox resend "
-                        "--id ID --all-consumers --dry-run` searches the kept ones"
+                        "the event may also have been lost in transit: `bothends missing list` shows lost events, and "
+                        "`bothends outbox resend --id ID --all-consumers --dry-run` searches the retained events"
                     )
             return
         assert key is not None
@@ -55,11 +60,11 @@ def trace(
         say(f"{traced['type']}  {traced['id']}  ({traced['where']})")
         _say(traced["trace"], "  ")
     if len(events) > len(shown):
-        say(copyable(f"and at least {len(events) - len(shown)} earlier ones; `bothends trace ID` shows one", app))
+        say(copyable(f"and at least {len(events) - len(shown)} earlier events; `bothends trace ID` shows a single event", app))
     if not events:
         say(
-            f"no event of key {key} in the outbox, among parked messages and dead letters, nor among the newest {newest} "
-            f"records of each partition; --newest reads further back"
+            f"no event with key {key} was found in the outbox, the parked messages, the dead letters, or the newest {newest} "
+            "records of each partition; raise --newest to search further back"
         )
 
 

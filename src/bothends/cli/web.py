@@ -16,11 +16,21 @@ from bothends.telemetry import logs
 def web(
     app: AppArgument = None,
     app_option: AppOption = None,
-    host: Annotated[str, typer.Option("--host", help="Where to listen. Beyond localhost, set web_tokens.")] = "127.0.0.1",
-    port: Annotated[int, typer.Option("--port", min=0, max=65_535, help="The port to listen on. 0: any free one.")] = 8642,
+    host: Annotated[
+        str,
+        typer.Option(
+            "--host", help="The address to listen on. Any address other than localhost requires the web_tokens setting."
+        ),
+    ] = "127.0.0.1",
+    port: Annotated[
+        int, typer.Option("--port", min=0, max=65_535, help="The port to listen on. 0 selects a free port.")
+    ] = 8642,
     json: Json = False,
 ) -> None:
-    """Serve the dashboard and its JSON API, and print the link that opens it."""
+    """Serve the dashboard and its JSON API.
+
+    The command prints the link that opens the dashboard.
+    """
     from bothends.web.server import serve
 
     loaded = load(app_name(app or app_option))
@@ -31,7 +41,11 @@ def web(
         if json:
             as_json({"url": url, "login_url": login_url})
         else:
-            how = "sign in with a token of web_tokens" if settings.web_tokens else "this link works until the command ends"
+            how = (
+                "sign in with a token from the web_tokens setting"
+                if settings.web_tokens
+                else "this link works until the command ends"
+            )
             print(f"dashboard of {loaded.name}: {login_url}\n{how}; Ctrl-C stops it", flush=True)
 
     serve(loaded, host, port, ready)

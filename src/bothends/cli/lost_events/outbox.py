@@ -15,7 +15,7 @@ from bothends.features.lost_events import resend_request
 from bothends.features.lost_events.resend import RATE, ResendDeliveryOptions, resend
 
 app = typer.Typer(no_args_is_help=True)
-_TIME = "a time with its zone, or a duration before now such as 2h"
+_TIME = "a time with a time zone, or a duration before now such as 2h"
 
 
 @app.callback()
@@ -28,27 +28,44 @@ def resend_(
     to: Annotated[
         list[str] | None,
         typer.Option(
-            "--for", metavar="CONSUMER", help="The full name of a consumer that gets them; may be repeated. Others drop them."
+            "--for",
+            metavar="CONSUMER",
+            help="Resend the events for the consumer with this full name. Other consumers drop them. Can be repeated.",
         ),
     ] = None,
-    everyone: Annotated[bool, typer.Option("--all-consumers", help="For every consumer.")] = False,
-    topic: Annotated[str | None, typer.Option("--topic", help="Only this topic.")] = None,
-    since: Annotated[str | None, typer.Option("--since", metavar="TIME", help=f"Published from then on: {_TIME}.")] = None,
-    until: Annotated[str | None, typer.Option("--until", metavar="TIME", help="Published up to then.")] = None,
-    keys: Annotated[
-        list[str] | None, typer.Option("--key", metavar="KEY", help="Only this ordering key; may be repeated.")
+    everyone: Annotated[bool, typer.Option("--all-consumers", help="Resend the events for every consumer.")] = False,
+    topic: Annotated[str | None, typer.Option("--topic", help="Select events in this topic.")] = None,
+    since: Annotated[
+        str | None,
+        typer.Option("--since", metavar="TIME", help=f"Select events that were published at or after this time: {_TIME}."),
     ] = None,
-    ids: Annotated[list[str] | None, typer.Option("--id", metavar="ID", help="Only this event; may be repeated.")] = None,
+    until: Annotated[
+        str | None, typer.Option("--until", metavar="TIME", help="Select events that were published up to this time.")
+    ] = None,
+    keys: Annotated[
+        list[str] | None, typer.Option("--key", metavar="KEY", help="Select events with this ordering key. Can be repeated.")
+    ] = None,
+    ids: Annotated[
+        list[str] | None, typer.Option("--id", metavar="ID", help="Select the event with this ID. Can be repeated.")
+    ] = None,
     manifests: Annotated[
         str | None,
-        typer.Option("--manifests", metavar="NUMBERS", help="Only what these manifests of --topic list, such as 5-7,9."),
+        typer.Option(
+            "--manifests",
+            metavar="NUMBERS",
+            help="Select the events that these manifests list, such as 5-7,9. Requires --topic.",
+        ),
     ] = None,
-    source: Annotated[str | None, typer.Option("--source", help="Only the service whose events have this source.")] = None,
-    rate: Annotated[float, typer.Option("--rate", help="Most events per second.")] = RATE,
+    source: Annotated[str | None, typer.Option("--source", help="Select the service whose events have this source.")] = None,
+    rate: Annotated[float, typer.Option("--rate", help="The maximum number of events to resend per second.")] = RATE,
     first: Annotated[
-        bool, typer.Option("--first", help="Ahead of the events that wait in the outbox, at any rate. Stop the relays first.")
+        bool,
+        typer.Option(
+            "--first",
+            help="Publish the events before those that are waiting in the outbox, ignoring --rate. Stop the relays first.",
+        ),
     ] = False,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only count the events.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Count the events, and send nothing.")] = False,
     app_: AppOption = None,
     service: ServiceOption = None,
     by: By = None,
@@ -56,13 +73,18 @@ def resend_(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Publish kept events again, with their ids. A consumer handles those that it has never had; one that it may have had, or
-    whose key has gone on, becomes a dead letter. Needs Service(outbox_keep=...). Exit 1 if an id, key or manifest is not
-    kept."""
+    """Publish retained events again, with their original IDs.
+
+    This requires Service(outbox_keep=...). A consumer drops the events that are in its inbox, and handles those that it never
+    received. By default, an event becomes a dead letter if the consumer may have handled it before, or if newer events with the
+    same key have been handled.
+
+    Exits with status 1 if a requested ID, key or manifest is not retained.
+    """
     options = ResendDeliveryOptions(resend_request.addressees(to or [], everyone=everyone), rate, first)
     request = resend_request.OperatorResendInput(service, source, topic, since, until, keys or [], ids or [], manifests)
     with console(app_) as app_console, ExitStack() as stack:
-        with progress("searching the kept events", None) as searched:
+        with progress("searching the retained events", None) as searched:
             parts = [
                 (database, stack.enter_context(closing(selection)))
                 for database, selection in resend_request.find(app_console, request, searched)
@@ -84,5 +106,5 @@ def resend_(
 
 def _show(report: dict[str, Any]) -> None:
     table(("source", "topic", "events", "manifests"), report["topics"])
-    for line in (*report["notes"], *(f"{requested} is not kept" for requested in report["not_kept"])):
+    for line in (*report["notes"], *(f"{requested} is not retained" for requested in report["not_kept"])):
         note(line)
