@@ -387,7 +387,7 @@ def test_operators_see_a_queue_and_cannot_move_in_it(broker: Broker, channel: An
         ({"topic": "queue:mails", "ordered": False, "at_most_once": True}, "no positions"),
         ({"topic": "queue:mails", "ordered": False, "start": datetime(2026, 1, 1, tzinfo=UTC)}, "no positions"),
         ({"topic": "queue:mails", "ordered": False, "format": ForeignJson(id=ForeignJson.POSITION, type="t")}, "BODY_HASH"),
-        ({"topic": "queue:mails", "ordered": False, "format": ForeignJson(id="id", key="no", type="t")}, "remove key="),
+        ({"topic": "queue:mails", "ordered": False, "format": ForeignJson(id="id", key="no", type="t")}, "must not have key="),
     ],
 )
 def test_a_declaration_that_a_queue_cannot_keep_names_the_way_out(options: dict[str, Any], way_out: str) -> None:
