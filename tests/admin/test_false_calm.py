@@ -79,7 +79,10 @@ def test_a_live_worker_that_gets_nothing_from_the_broker(shelf: Shelf, tmp_path:
         assert kinds() == []  # the first event after a quiet day
         monkeypatch.setattr("bothends.admin.lag.time", SimpleNamespace(time=lambda: time.time() + 3600))
         assert kinds() == ["stalled"]
-        assert "crash suspect" in findings(status.read(console, None, status_hooks()), status_hooks())[0].fix
+        assert (
+            "running exclusively after repeated crashes"
+            in findings(status.read(console, None, status_hooks()), status_hooks())[0].fix
+        )
         shelf.sql("update {s}.consumers set paused = true")
         assert kinds() == ["paused"]
         shelf.sql("update {s}.consumers set paused = false")

@@ -164,7 +164,7 @@ def test_the_outbox_gets_requests_that_a_relay_carries_out(shelf: Shelf) -> None
     assert shelf.run(outbox.request(shelf.admin, 5, "retry", ANNA)) is True
     assert shelf.run(outbox.request(shelf.admin, 5, "retry", ANNA)) is False
     assert shelf.one("select owner_request from {s}.held where seq = 5") == "retry"
-    assert "asked for" in shelf.run(outbox.request_key(shelf.admin, b"k1", "skip", ANNA))
+    assert "skip requested" in shelf.run(outbox.request_key(shelf.admin, b"k1", "skip", ANNA))
     with pytest.raises(OperatorCommandRefused, match="behind"):
         shelf.run(outbox.request(shelf.admin, 6, "retry", ANNA))
     with pytest.raises(OperatorTargetNotFound, match="dead list --outbox"):
@@ -217,7 +217,7 @@ def test_a_first_message_that_kills_its_process_again_and_again_is_skipped(shelf
     run(inbox.mark_start(consumer, "killed", json.dumps([["orders", "m1"], ["orders", "m2"]])), shelf.connection)
     assert "nothing was skipped" in shelf.run(keys.skip(shelf.admin, STOCK, b"k1", ANNA))
     run(inbox.mark_start(consumer, "killed again", json.dumps([["orders", "m1"]]), alone=True, crashes=1), shelf.connection)
-    assert "is dead letter 1 now" in shelf.run(keys.skip(shelf.admin, STOCK, b"k1", ANNA))
+    assert "is now dead letter 1" in shelf.run(keys.skip(shelf.admin, STOCK, b"k1", ANNA))
     assert "nothing was skipped" in shelf.run(keys.skip(shelf.admin, STOCK, b"k1", ANNA))
     assert shelf.waiting() == ["m2"]
     charged = [one for one in run(inbox.open_runs(consumer, "next"), shelf.connection) if one.crashes]

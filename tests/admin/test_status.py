@@ -60,7 +60,7 @@ def test_held_dead_and_delayed_are_told_apart(shelf: Shelf) -> None:
     shelf.relay("one", left_s=3600, detail="topics unavailable: b (its queue is full)")
     found = shelf.run(outbox_status(shelf.admin))
     whats = [finding.what for finding in health.of_outbox("orders", found)]
-    assert "topic b takes no events: topics unavailable: b (its queue is full)" in whats
+    assert "topic b does not accept events: topics unavailable: b (its queue is full)" in whats
 
 
 def test_a_live_relay_is_listed_and_a_dead_one_is_not(shelf: Shelf) -> None:
@@ -91,7 +91,7 @@ def test_a_relay_that_polls_though_it_was_told_to_read_is_a_finding(shelf: Shelf
     shelf.relay("one", left_s=3600, wants=wants, reason="the role has no REPLICATION attribute")
     [finding] = health.of_outbox("orders", shelf.run(outbox_status(shelf.admin)))
     assert f"relay one polls, though relay_source is {wants}: the role has no REPLICATION attribute" in finding.what
-    assert ("waits in the log" in finding.what) is waits
+    assert ("wait in the write-ahead log" in finding.what) is waits
     assert finding.fix.startswith("let a superuser run `alter role ... replication` for the relay's role (on RDS: grant it")
 
 
@@ -183,8 +183,8 @@ def test_the_temporary_slot_of_auto_is_listed_beside_what_wal_has_left(pg_shelf:
             (f"{kept}_{number}", True, True),
         ]
         [finding] = health.of_outbox("orders", status)  # at once, however little it is
-        assert f"no live relay reads slot {kept}, which has rows" in finding.what
-        assert "relay reads drops it when it holds back more than wal_budget_mb" in finding.fix
+        assert f"no live relay reads slot {kept}, which carries rows" in finding.what
+        assert "relay reads drops the slot when it retains more than wal_budget_mb" in finding.fix
         assert f"select pg_drop_replication_slot('{kept}')" in finding.fix
     finally:
         pg_shelf.connection.execute(Sql("select pg_drop_replication_slot(:slot)", {"slot": kept}))
@@ -198,7 +198,10 @@ def test_a_slot_of_messages_that_was_lost_is_a_finding_for_days(pg_shelf: Shelf)
     [lost] = status["slots_lost"]
     assert (lost["slot"], lost["why"], lost["after"]) == ("be_m", "there was no slot", "1/10")
     [finding] = health.of_outbox("orders", status)
-    assert "slot be_m was lost (there was no slot): messages that were added between 1/10 and 1/FF0" in finding.what
+    assert (
+        "slot be_m was lost (there was no slot): messages that were added between the write-ahead log positions 1/10 and 1/FF0"
+        in finding.what
+    )
     pg_shelf.sql("update {s}.audit set at = at - interval '8 days'")
     assert pg_shelf.run(outbox_status(pg_shelf.admin))["slots_lost"] == []
 
@@ -219,23 +222,27 @@ MISSING = SLOT | {"wal_status": "missing", "retained_bytes": None}
     ("slot", "wants", "says"),
     [
         (SLOT, "wal", ""),
-        (SLOT, "", "slot be_orders holds back 3.2 GB of the write-ahead log"),
-        (SLOT, "poll", "no live relay reads slot be_orders, which has rows and holds back 3.2 GB of the log"),
-        (SLOT, "auto", "no live relay reads slot be_orders, which has rows"),  # it reads, but a slot of its own
-        (SLOT, "message", "no live relay reads slot be_orders, which has rows"),
+        (SLOT, "", "slot be_orders retains 3.2 GB of the write-ahead log"),
+        (SLOT, "poll", "no live relay reads slot be_orders, which carries rows and retains 3.2 GB of WAL"),
+        (SLOT, "auto", "no live relay reads slot be_orders, which carries rows"),  # it reads, but a slot of its own
+        (SLOT, "message", "no live relay reads slot be_orders, which carries rows"),
         (SLOT | {"carries": "messages"}, "message", ""),
         (SLOT | {"carries": "messages"}, "wal", "no live relay reads slot be_orders, which has messages"),
-        (SLOT | {"carries": "messages", "retained_bytes": 10}, "poll", "which has messages and holds back 0 kB"),
-        (SLOT | {"retained_bytes": 1_000_000}, "poll", "which has rows and holds back 1.0 MB of the log"),
+        (SLOT | {"carries": "messages", "retained_bytes": 10}, "poll", "which carries messages and retains 0 kB"),
+        (SLOT | {"retained_bytes": 1_000_000}, "poll", "which carries rows and retains 1.0 MB of WAL"),
         (SLOT | {"temporary": True, "active": True}, "auto", ""),
-        (SLOT | {"carries": "messages", "retained_bytes": 10}, "", "0 kB of the write-ahead log, with the messages in it"),
+        (
+            SLOT | {"carries": "messages", "retained_bytes": 10},
+            "",
+            "0 kB of the write-ahead log, which contains the unpublished messages",
+        ),
         (SLOT | {"retained_bytes": 1_000_000}, "", ""),
         (MISSING, "", ""),
         (MISSING, "poll", ""),
         (MISSING | {"carries": "messages"}, "poll", ""),
         (MISSING | {"carries": "messages"}, "auto", ""),
         (SLOT | {"wal_status": "unreserved"}, "wal", "slot be_orders is unreserved"),
-        (SLOT | {"wal_status": "lost", "retained_bytes": None}, "wal", "slot be_orders is lost: it held back more than"),
+        (SLOT | {"wal_status": "lost", "retained_bytes": None}, "wal", "slot be_orders is lost: it retained more WAL than"),
         (SLOT | {"wal_status": "lost", "carries": "messages"}, "message", "the messages that were not read are gone"),
     ],
 )
@@ -381,7 +388,7 @@ def test_findings_use_the_singular_for_one(shelf: Shelf) -> None:
     assert outbox.what == "1 event waits and no relay is alive"
     dead, schema = health.of_consumer(shelf.run(consumer_status(shelf.admin))[0])
     assert dead.what == "1 dead letter of 1 cause"
-    assert schema.what == "1 key waits for a worker that knows a newer event version"
+    assert schema.what == "1 key waits for a worker that supports a newer event version"
 
 
 def test_a_rising_share_of_duplicates_is_a_finding_with_its_cause() -> None:
@@ -412,7 +419,7 @@ def test_a_rising_share_of_duplicates_is_a_finding_with_its_cause() -> None:
     }
     assert health.of_consumer(status) == []
     for rows, said in (
-        ([(500, 400, 0), (500, 0, 0), (9000, 0, 0)], "29% of the latest messages were duplicates: they stand in the topic"),
+        ([(500, 400, 0), (500, 0, 0), (9000, 0, 0)], "29% of the latest messages were duplicates: the topic contains them"),
         ([(500, 0, 400)], "44% of the latest messages were duplicates: the broker delivered them again"),
     ):
         assert [finding.what.startswith(said) for finding in health.of_consumer(status | {"hours": hours(*rows)})] == [True]

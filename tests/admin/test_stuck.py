@@ -281,7 +281,7 @@ WAYS = [  # the way, the kind of its finding, and a part of its text; docs/how-t
     (retries_are_refused, "worker_cut_off", "DatabaseError"),
     (worker_is_gone, "no_worker", "no worker has been alive"),
     (killed_outside_a_handler, "stalled", "workers have started 3 times"),
-    (process_keeps_dying, "crashing", "died again and again"),
+    (process_keeps_dying, "crashing", "crashed repeatedly"),
 ]
 ROWS = [
     pytest.param(
@@ -500,7 +500,7 @@ def test_a_partition_that_the_broker_leaves_out_is_not_counted_as_empty(
         monkeypatch.setattr(broker, "lag", lambda *_: whole[:1])
         _add_lag(consumer, broker, [], patience_s=600)
     [finding] = of_consumer(consumer)
-    assert (consumer["lag"], finding.what.endswith("for 1 of its 2 partitions")) == (None, True)
+    assert (consumer["lag"], finding.what.endswith("for only 1 of its 2 partitions")) == (None, True)
 
 
 def test_a_service_with_only_jobs_needs_no_broker(shelf: Shelf) -> None:

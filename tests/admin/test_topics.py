@@ -31,7 +31,7 @@ def test_a_service_has_its_own_topics_and_what_is_nobodys() -> None:
     assert found["free"].by == "3 waiting events"
     assert found["orders.events"].by == "1 waiting event"
     assert topics.uses(orders, {}, [billing]) == {
-        "orders.events": topics.TopicUsage("events without a topic, if there will be any", False)
+        "orders.events": topics.TopicUsage("any events that do not specify a topic", False)
     }
 
 

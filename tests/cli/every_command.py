@@ -268,7 +268,7 @@ def _look(tour: _Tour, accepted_risks: tuple[str, ...]) -> None:
     for command, status in (("status", 0), ("health", 1), ("metrics", 0)):
         said = tour.text(command, status=status) + tour.cli.err
         assert stock in said
-        assert not any(word in said.lower() for word in ("denied", "not answer", "cannot be reached")), said
+        assert not any(word in said.lower() for word in ("denied", "not answer", "not respond", "cannot be reached")), said
     assert tour("doctor", *(f"--ignore={rule}" for rule in accepted_risks))["ok"]
     assert stock in tour.text("trace", "id-good")
     assert [event["id"] for event in tour("trace", "--key", "good")] == ["id-good"]

@@ -17,7 +17,7 @@ def test_hold_and_release(bothends: Cli, shelf: Shelf) -> None:
     for wrong, said in (("8f3", "8f32bb --consumer inventory.stock"), ("00", "no dead letter has")):
         bothends("dead", "hold", wrong, *note, status=2)
         assert said in bothends.err
-    assert "cause 8f31aa of inventory.stock is on hold until" in bothends("dead", "hold", "8f31", *note)
+    assert "fingerprint 8f31aa of inventory.stock is on hold until" in bothends("dead", "hold", "8f31", *note)
     assert "1 dead letter of 1 cause" in bothends("health", status=1)
     assert "ticket 7" in bothends("dead", "list", "--group", "fingerprint")
     assert bothends.json("dead", "release", "8f31")["released"]
@@ -26,7 +26,7 @@ def test_hold_and_release(bothends: Cli, shelf: Shelf) -> None:
 
 def test_a_job_is_left_to_workers_and_cancelled(bothends: Cli, shelf: Shelf) -> None:
     shelf.many_letters(3)
-    assert "3 left\nworkers continue it as redrive job 1" in bothends(
+    assert "3 left\nthe workers continue the redrive as job 1" in bothends(
         "dead", "redrive", "--consumer", "stock", "--detach", "--yes"
     )
     shelf.sql("update {s}.redrive_jobs set next_at = 0")

@@ -71,9 +71,9 @@ def test_topics_are_checked_and_created(bothends: Cli) -> None:
 def test_without_tables_every_command_says_what_to_do(bothends: Cli) -> None:
     for command in (["dead", "list"], ["keys", "list"], ["trace", "x"], ["purge", "--yes"]):
         bothends(*command, status=2)
-        assert "error: sqlite:///shop.db has no tables of bothends" in bothends.err
+        assert "error: sqlite:///shop.db has no bothends tables" in bothends.err
         assert "bothends schema apply" in bothends.err
-    assert "no tables" in bothends("status")  # a reading command shows it, and goes on
+    assert "no bothends tables" in bothends("status")  # a reading command shows it, and goes on
 
 
 def test_status_names_a_group_that_keeps_records_for_nobody(bothends: Cli, shelf: Shelf) -> None:
@@ -147,7 +147,7 @@ def test_a_consumer_goes_on_where_an_operator_says(bothends: Cli, shelf: Shelf) 
     assert position() == high == 6
     would = bothends.json("consumers", "reset", "stock", "--to", "earliest", "--dry-run")
     assert (would["again"], would["dropped"], would["skipped"], would["whole"]) == (2, 4, 0, True)
-    assert "2 messages will be handled (not in the inbox), 4 dropped as copies" in bothends(
+    assert "2 messages will be handled (not in the inbox), 4 dropped as duplicates" in bothends(
         "consumers", "reset", "stock", "--to", "2000-01-01T00:00:00Z", "--dry-run"
     )
     running = run(
@@ -162,7 +162,7 @@ def test_a_consumer_goes_on_where_an_operator_says(bothends: Cli, shelf: Shelf) 
     fifth = ("consumers", "reset", "stock", "--to", "5", "--topic", "orders.events", "--partition", str(partition), *CHANGE)
     bothends(*fifth)
     assert position() == 5
-    assert "stands there already" in bothends(*fifth)
+    assert "is already at that position" in bothends(*fifth)
     for wrong in (["--to", "5"], ["--to", "99", "--partition", "0"], ["--to", "soon"], ["--to", "2026-01-01T00:00:00"]):
         bothends("consumers", "reset", "stock", *wrong, status=2)
     assert [verb for (verb,) in shelf.sql("select verb from {s}.audit")] == ["consumers reset"] * 3
@@ -171,7 +171,7 @@ def test_a_consumer_goes_on_where_an_operator_says(bothends: Cli, shelf: Shelf) 
 
 def test_consumers_detach_asks_and_leaves_an_audit_row(bothends: Cli, shelf: Shelf) -> None:
     bothends("consumers", "detach", status=2)
-    assert "a copy, whose original goes on?" in bothends.err
+    assert "a copy of a database that is still in use?" in bothends.err
     assert "set group_prefix" in bothends("consumers", "detach", "--yes", "--by", "anna")
     assert [audit[:3] for audit in shelf.audits()] == [("anna", "consumers detach", "inventory")]
 
@@ -203,7 +203,7 @@ def test_status_without_its_broker_still_shows_the_rest(
     monkeypatch.setattr("bothends.admin.console._PING_S", 0.01)
     numbers = bothends.json("status")
     assert numbers["consumers"][0]["lag"] is None
-    assert any("does not answer" in problem for problem in numbers["problems"])
+    assert any("is not responding" in problem for problem in numbers["problems"])
 
 
 def test_health_finds_and_says_the_fix(bothends: Cli, shelf: Shelf) -> None:
@@ -253,11 +253,11 @@ def test_a_letter_after_redrives_says_what_is_counted_and_what_ended_it(bothends
     said = bothends("dead", "show", str(number))
     first, ended, died = said.splitlines()[:3]
     assert first.startswith(f"Dead letter {number} was handled: ")
-    assert ended.endswith("Z: the run after redrive 3 succeeded")
-    assert died == "It had died of ValueError: no"
+    assert ended.endswith("Z: the attempt after redrive 3 succeeded")
+    assert died == "It had failed with ValueError: no"
     assert "after 3 attempts since redrive 2, before redrive 3\n" in said
     assert said.count("ValueError: no") == 1 + len(runs)
-    for state, ended in (("redriven", "redriven, it waits for its run"), ("discarded", "discarded"), ("open", None)):
+    for state, ended in (("redriven", "redriven, and waiting to be handled"), ("discarded", "discarded"), ("open", None)):
         shelf.sql("update {s}.dead_letters set state = :state", state=state)
         shown = bothends.json("dead", "show", str(number))["ended"]
         assert shown is None if ended is None else shown.endswith(f": {ended}")
@@ -300,7 +300,7 @@ def test_a_redrive_by_number_tells_what_is_overtaken(bothends: Cli, shelf: Shelf
         publish(broker, [Outgoing("orders.events", key, b"{}", []) for key in (b"k0", b"k1") * 2])
         broker.set_position("inventory.stock", RecordPosition("orders.events", 0, 4))
     first, second = (shelf.letter(f"m{n}", f"k{n}".encode(), offset=n) for n in range(2))
-    told = "0 ready, 1 overtaken (later events of the key have been handled)"
+    told = "0 ready, 1 overtaken (newer events with the same key have been handled)"
     (project / "body.json").write_text("{}")
     assert "overtaken" in bothends("dead", "edit", str(first), "--body", "body.json", "--redrive", status=2)
     bothends("dead", "redrive", str(first), "--reason", "mended", status=2)
@@ -328,7 +328,7 @@ def test_redrive_needs_a_choice_and_a_yes(bothends: Cli, shelf: Shelf) -> None:
     bothends("dead", "redrive", status=2)
     assert "no dead letters are selected" in bothends.err
     bothends("dead", "redrive", "--consumer", "stock", status=2)
-    assert "give --yes" in bothends.err
+    assert "add --yes" in bothends.err
     assert shelf.audits() == []
 
 
@@ -345,7 +345,9 @@ def test_redrive_stops_when_too_many_fail_again(bothends: Cli, shelf: Shelf) -> 
     )
     assert done["stopped"] is True
     assert 2 <= done["failed_again"] < 5
-    assert "after a fix, restart it" in bothends("dead", "redrive", "--consumer", "stock", "--wait", *CHANGE, status=1)
+    assert "after you fix the handler, restart the workers" in bothends(
+        "dead", "redrive", "--consumer", "stock", "--wait", *CHANGE, status=1
+    )
 
 
 def test_edit_shows_the_difference(bothends: Cli, shelf: Shelf, project: Path) -> None:
@@ -354,11 +356,11 @@ def test_edit_shows_the_difference(bothends: Cli, shelf: Shelf, project: Path) -
     text = bothends("dead", "edit", str(number), "--body", "new.json", "--redrive", *CHANGE)
     assert '-{"sku":"a"}' in text
     assert '+{"sku":"b"}' in text
-    assert f"of inventory.stock: redriven; `bothends dead show {number}` shows how it ends" in text
+    assert f"of inventory.stock: redriven; `bothends dead show {number}` shows the outcome" in text
     bothends("dead", "edit", str(number), "--body", "missing.json", *CHANGE, status=2)
     other = shelf.letter("m2", b"k2", body=b'{"sku":"a"}')
     bothends("dead", "edit", str(other), "--body", "new.json", "--redrive", status=2)
-    assert "give it this body and run its message again?" in bothends.err
+    assert "save the new body and run its message again?" in bothends.err
 
 
 def test_edit_opens_the_editor(bothends: Cli, shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -389,7 +391,7 @@ def test_the_commands_for_keys_list_and_change_held_keys(bothends: Cli, shelf: S
     assert (row["key"], row["state"], row["waiting"]) == ("k1", "held", 1)
     assert bothends.json("keys", "show", "k1", "--consumer", "stock")["waiting"][0]["id"] == "m2"
     assert "m2" in bothends("keys", "show", "k1", "--consumer", "stock")
-    assert bothends("keys", "skip", "k1", "--consumer", "stock", *CHANGE) == "key k1 of inventory.stock: the key goes on\n"
+    assert bothends("keys", "skip", "k1", "--consumer", "stock", *CHANGE) == "key k1 of inventory.stock: the key is unblocked\n"
     assert "retrying" in bothends("keys", "list")
     assert bothends.json("keys", "list")[0]["state"] == "parked"
     assert "due now" in bothends("keys", "retry", "base64:azE=", "--consumer", "stock", *CHANGE)
@@ -403,7 +405,7 @@ def test_the_commands_for_keys_list_and_change_held_keys(bothends: Cli, shelf: S
 def test_keys_are_never_guessed(bothends: Cli, shelf: Shelf) -> None:
     shelf.block()
     bothends("keys", "skip", "k1", *CHANGE, status=2)
-    assert "give --consumer" in bothends.err
+    assert "--consumer service.consumer" in bothends.err
     bothends("keys", "skip", "k1", "--consumer", "inventory.stock", "--outbox", *CHANGE, status=2)
     bothends("keys", "skip", "nope", "--consumer", "inventory.stock", *CHANGE, status=2)
     bothends("keys", "skip", "base64:!", "--consumer", "inventory.stock", *CHANGE, status=2)
@@ -415,7 +417,7 @@ def test_the_outbox_has_its_own(bothends: Cli, shelf: Shelf) -> None:
     assert bothends.json("dead", "list", "--outbox")[0]["seq"] == 5
     assert bothends.json("keys", "list", "--outbox")[0]["key"] == "k1"
     assert bothends.json("dead", "redrive", "--outbox", *CHANGE) == {"total": 1, "more": False, "requested": 1}
-    assert "was asked for before" in bothends("keys", "retry", "k1", "--outbox", *CHANGE)
+    assert "was already requested" in bothends("keys", "retry", "k1", "--outbox", *CHANGE)
     assert bothends.json("dead", "discard", "5", "--outbox", *CHANGE)["discarded"] == 1
     assert "k1" in bothends("keys", "list", "--outbox")
     assert "5" in bothends("dead", "list", "--outbox")
@@ -425,7 +427,7 @@ def test_trace_says_where_an_event_is_or_that_nothing_is_known(bothends: Cli, sh
     [id_] = shelf.outbox(1)
     assert bothends.json("trace", id_)[0]["where"] == "outbox"
     assert "outbox" in bothends("trace", id_)
-    assert "nothing is known" in bothends("trace", "nobody")
+    assert "no record of event" in bothends("trace", "nobody")
 
 
 def test_purge_says_what_is_kept_and_leaves_an_audit_row(bothends: Cli, shelf: Shelf) -> None:
@@ -513,7 +515,7 @@ def test_a_declared_consumer_that_never_started_is_shown_and_missed(bothends: Cl
     broker.close()
     [finding] = bothends.json("health", status=1)["findings"]
     assert finding["where"] == "inventory.stock"
-    assert finding["what"] == "5 messages wait, and it has never been started"
+    assert finding["what"] == "5 messages wait, and the consumer has never been started"
     assert "bothends work" in finding["fix"]
     shelf.consumer("inventory.old")
     sys.modules["shop"].stock.aliases = ("old",)

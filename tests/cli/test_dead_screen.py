@@ -144,7 +144,7 @@ def test_show_reads_text_of_several_lines_and_names_the_runbook(bothends: Cli, s
     shelf.sql("update {s}.dead_letters set body = :body", body=body.encode())
     assert bothends.json("dead", "show", str(number))["body"] == body
     assert "wiki/stock" in bothends("dead", "show", str(number))
-    assert "and the runbook: wiki/stock" in bothends("health", status=1)
+    assert "and see the runbook: wiki/stock" in bothends("health", status=1)
 
 
 def test_a_body_that_cannot_be_read_is_not_taken_in_silence(bothends: Cli, shelf: Shelf, project: Path) -> None:
@@ -176,7 +176,7 @@ def test_the_events_of_a_key_are_found_without_an_id(bothends: Cli, shelf: Shelf
         ids = [inventory.outbox.add(db, OrderCreated(key)) for key in (ORDER, "other", ORDER)]
     assert [one["id"] for one in bothends.json("trace", "--key", ORDER)] == [ids[0], ids[2]]
     assert ids[1] in bothends("trace", "--key", "other")
-    assert "no event of key nope" in bothends("trace", "--key", "nope")
+    assert "no event with key nope" in bothends("trace", "--key", "nope")
     bothends("trace", status=2)
 
 

@@ -40,7 +40,7 @@ def test_off_a_terminal_a_downgrade_needs_yes(bothends: Cli, store: Store) -> No
     for part in ("3 unpublished events", "1 held event", "1 open dead letter", "1 parked message", "2 inbox rows"):
         assert part in bothends.err
     assert "delayed" not in bothends.err  # there is none
-    assert "give --yes" in bothends.err
+    assert "add --yes" in bothends.err
     assert status(store).ok
     connection.close()
     bothends(*DOWN, "--yes")
@@ -54,7 +54,7 @@ def test_what_is_lost_is_counted_whatever_the_version(bothends: Cli, store: Stor
         apply(store, now)
         for target in range(now - 1, -1, -1):
             bothends("schema", "apply", "--to", str(target), status=2)
-            lost = "the tables and columns of the later versions, with their contents" if target else "tables that are empty"
+            lost = "the tables and columns of the later versions, with their contents" if target else "only empty tables"
             assert f"from version {now} down to {target} and loses {lost}." in bothends.err
         bothends("schema", "apply", "--to", str(now))  # up, or there already: nothing is asked
 

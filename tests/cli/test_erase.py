@@ -113,7 +113,7 @@ def test_no_table_and_no_file_has_the_content_of_an_erased_key(shop):
     assert shop.shelf.sql("select state from {s}.effects where message_id = 'handled'") == [("completed",)]
 
     after = shop.tables()
-    assert "found nothing of key anna@example.org" in shop.cli("erase", "--key", KEY)
+    assert "found no data for key anna@example.org" in shop.cli("erase", "--key", KEY)
     assert shop.tables() == after
 
 

@@ -47,7 +47,7 @@ def test_the_caller_of_a_skipped_request_gets_its_failure(bothends, shelf, proje
             asked = asyncio.create_task(service.ask_async(shop.Reserve("k1"), reply=shop.Reserved, timeout_s=HANG_S))
             await asyncio.to_thread(until, lambda: parked(project))
             await asyncio.to_thread(bothends, "keys", "skip", "k1", "--consumer", "stock", "--yes")
-            assert "its caller is told" in bothends.out
+            assert "its caller gets a failure reply" in bothends.out
             await asked
 
     with pytest.raises(RequestFailed) as failed:
@@ -74,7 +74,7 @@ def test_a_redriven_request_that_has_expired_is_not_said_to_have_succeeded(bothe
     assert "past its deadline, and was not carried out" in bothends.out
     shelf.sql("delete from {s}.inbox")
     assert "may not have been carried out" in bothends("dead", "show", "1")
-    assert "the run after redrive 1 succeeded" in bothends("dead", "show", "2")
+    assert "the attempt after redrive 1 succeeded" in bothends("dead", "show", "2")
 
 
 def parked(project):

@@ -44,7 +44,7 @@ def test_a_job_that_is_renamed_without_an_alias_keeps_health_red(bothends, shelf
     start(shelf, f"{prefix}inventory.count", service="inventory")
     found = findings(bothends, old)
     assert found.keys() == {"dead_letters", "no_worker", "work_stranded"}
-    assert "does not declare it" in found["no_worker"]
+    assert "does not declare the consumer" in found["no_worker"]
     assert old in bothends(*found["dead_letters"].strip("`").split()[1:])
     assert "uses the inbox without a worker" not in bothends("status")
     assert f'bothends_parked_messages{{consumer="{old}"}} 1' in bothends("metrics")
@@ -89,7 +89,7 @@ def test_an_alias_that_comes_after_the_first_start_does_not_take_over(bothends, 
     start(shelf, "inventory.tally")
     leave_work(shelf, "inventory.tally")
     start(shelf, "inventory.count")
-    assert "does not declare it" in findings(bothends, "inventory.tally")["no_worker"]
+    assert "does not declare the consumer" in findings(bothends, "inventory.tally")["no_worker"]
 
 
 def test_what_an_unknown_service_has_left_is_a_warning(bothends, shelf):
@@ -266,7 +266,7 @@ def test_a_reset_in_a_copy_says_whose_position_it_moves(bothends, shelf, is_copy
     start(shelf, "inventory.stock", topics=["orders.events"])
     own = shelf.run(shelf.store.inbox.database())
     shelf.sql("update {s}.consumers set database = :database", database="original" if is_copy else own)
-    assert ("the original's position" in bothends("consumers", "reset", "stock", "--to", "latest", "--dry-run")) == is_copy
+    assert ("the position of the original" in bothends("consumers", "reset", "stock", "--to", "latest", "--dry-run")) == is_copy
 
 
 def test_forget_in_a_copy_removes_positions_that_were_copied_with_it(bothends, shelf, monkeypatch, pg_database):

@@ -79,7 +79,7 @@ def test_waiting_is_told_from_failing_and_only_a_line_that_does_not_move_is_red(
     [stock] = bothends.json("status")["consumers"]
     assert [stock[name] for name in ("waiting", "parked", "parked_keys", "oldest_parked_age_s")] == [2, 0, 0, None]
     assert "2 keys wait for the limit tenant" in bothends("status")
-    assert "most of acme (2)" in bothends("limits", "list")
+    assert "longest wait queues: acme (2)" in bothends("limits", "list")
     assert 'bothends_limit_waiting_keys{consumer="inventory.stock",limit="tenant"} 2' in bothends("metrics")
     assert 'bothends_consumer_useful_workers{consumer="inventory.stock"} 1' in bothends.out
     assert [(key["state"], key["next_at"]) for key in bothends.json("keys", "list")] == [("waiting", None)] * 2

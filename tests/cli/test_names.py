@@ -78,14 +78,14 @@ def test_a_mistyped_consumer_is_refused(bothends: Cli, shelf: Shelf, command: li
     shelf.letter("m1")
     bothends(*command, "--consumer", name, status=2)
     assert f"has no consumer '{name}'" in bothends.err
-    assert "do: write one of: inventory.stock" in bothends.err
+    assert "do: use one of: inventory.stock" in bothends.err
     assert bothends.out == ""
     assert shelf.audits() == []
 
 
 def test_pausing_a_mistyped_consumer_is_refused_the_same_way(bothends: Cli, shelf: Shelf) -> None:
     bothends("consumers", "pause", "inventory.nope", *CHANGE, status=2)
-    assert "do: write one of: inventory.stock" in bothends.err
+    assert "do: use one of: inventory.stock" in bothends.err
 
 
 def test_a_number_that_is_no_dead_letter_is_refused_before_anything_is_done(bothends: Cli, shelf: Shelf) -> None:
@@ -102,7 +102,7 @@ def test_a_number_that_is_no_dead_letter_is_refused_before_anything_is_done(both
 def test_a_number_of_another_consumer_is_refused(bothends: Cli, shelf: Shelf) -> None:
     number = shelf.letter("m1", consumer="inventory.audit")
     bothends("dead", "redrive", str(number), "--consumer", "stock", *CHANGE, status=2)
-    assert f"dead letter {number} is not of inventory.stock" in bothends.err
+    assert f"dead letter {number} belongs to inventory.audit, not to inventory.stock" in bothends.err
     assert shelf.audits() == []
 
 
@@ -115,12 +115,12 @@ def test_a_number_that_another_application_may_own_is_refused_until_its_consumer
     mine, other = shelf.letter("m1"), shelf.letter("m2", b"k2", consumer=owner)
     numbers = [str(other)] if command[0] == "edit" else [str(mine), str(other)]
     bothends("dead", *command, *numbers, *CHANGE, status=2)
-    assert f"dead letter {other} is of {owner}, which shop does not declare" in bothends.err
-    assert f"do: if you mean it, add --consumer {owner}" in bothends.err
+    assert f"dead letter {other} belongs to {owner}, which shop does not declare" in bothends.err
+    assert f"do: to continue anyway, add --consumer {owner}" in bothends.err
     assert (shelf.letter_state(mine), shelf.letter_state(other), shelf.audits()) == ("open", "open", [])
     said = bothends("dead", *command, str(other), "--consumer", owner, *CHANGE)
     assert (
-        f"dead letter {other} of {owner} has this body now; `bothends dead redrive {other} --consumer {owner}`"
+        f"dead letter {other} of {owner} now has the new body; `bothends dead redrive {other} --consumer {owner}`"
         if command[0] == "edit"
         else f"1 dead letter of {owner}"
     ) in said
@@ -131,7 +131,7 @@ def test_show_says_whose_a_dead_letter_is(bothends: Cli, shelf: Shelf) -> None:
     number = str(shelf.letter("m1", consumer="shop.stock"))
     for more in ((), ("--consumer", "shop.stock")):
         said = bothends("dead", "show", number, *more, "--app", "shop")
-        assert "It is of shop.stock, which shop does not declare" in said
+        assert "This dead letter belongs to shop.stock, which shop does not declare" in said
         assert f"bothends dead discard {number} --consumer shop.stock --app shop" in said
     assert "does not declare" not in bothends("dead", "show", str(shelf.letter("m2")))
 

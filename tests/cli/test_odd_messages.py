@@ -193,5 +193,5 @@ def test_a_message_steers_no_terminal_and_forges_no_line_in_the_applications_own
 def test_a_body_that_is_cut_is_not_said_to_be_whole(bothends, shelf):
     whole, cut = (str(shelf.letter(f"m{size}", body=b"a" * size)) for size in (100_000, 100_001))
     assert [bothends.json("dead", "show", number)["body_cut"] for number in (whole, cut)] == [False, True]
-    assert "has all of it" in bothends("dead", "show", whole)
-    assert "has all of it" not in bothends("dead", "show", cut)
+    assert "shows the whole body" in bothends("dead", "show", whole)
+    assert "shows the whole body" not in bothends("dead", "show", cut)

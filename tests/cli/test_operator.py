@@ -129,7 +129,7 @@ def test_the_script_runs_line_by_line(shop: Shop) -> None:
 
     assert re.search(r'"outboxes": \[\s*\{[^{}]*?"waiting": 0,', said)
     assert re.search(r"^7f3c-order\t", said, re.MULTILINE)  # keys list, before it was skipped
-    assert re.search(r"^key 7f3c-order of \S+inventory.stock: the key goes on$", said, re.MULTILINE)
+    assert re.search(r"^key 7f3c-order of \S+inventory.stock: the key is unblocked$", said, re.MULTILINE)
     assert re.search(r"^4 dead letters of \S+: (4 ready|3 ready, 1 overtaken .*)$", said, re.MULTILINE)
     assert "grant" in (shop.folder / "0004.sql").read_text()
     handled = shop.rows("select key, sku, count(*) from handled group by 1, 2 order by 1, 2")

@@ -98,7 +98,7 @@ def test_a_version_that_is_still_scheduled_cannot_be_given_up(bothends, shelf, p
     release(project, SHOP.replace('"order.created"', '"order.created", version=2, oldest=True'))
     [_, old] = bothends.json("contracts", "check", status=1)
     assert old["file"] == "contracts/order.created.v1.json"
-    assert f"still owed 1 {kind}" in old["breaks"][0]
+    assert f"pending work still uses it: 1 {kind}" in old["breaks"][0]
 
     with monkeypatch.context() as without_database:
         without_database.setenv("BOTHENDS_DATABASE_URL", f"postgresql://{nobody}/shop")

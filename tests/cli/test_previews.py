@@ -57,8 +57,8 @@ def test_a_redrive_says_that_it_leaves_some(bothends, shelf):
         shelf.letter(f"m{n}", None)
         shelf.held(n, "dead", key=b"%d" % n)
     for line in (REDRIVE, ("dead", "redrive", "--outbox")):
-        assert "More match" in bothends(*line, "--limit", "2", "--dry-run")
-        assert "More match" not in bothends(*line, "--limit", "3", "--dry-run")
+        assert "More than --limit match" in bothends(*line, "--limit", "2", "--dry-run")
+        assert "More than --limit match" not in bothends(*line, "--limit", "3", "--dry-run")
         done = bothends.json(*line, "--limit", "2", "--yes")
         assert (done["total"], done["more"]) == (2, True)
 
@@ -67,10 +67,10 @@ def test_a_redrive_says_that_it_leaves_some(bothends, shelf):
 def test_a_filter_selects_dead_events_of_the_outbox_too(bothends, shelf, verb):
     shelf.held(1, "dead")
     for option in (("--dead-reason", "policy"), ("--older-than", "1h")):
-        assert bothends("dead", *verb, "--outbox", *option).startswith(("no dead events", "0 asked for"))
+        assert bothends("dead", *verb, "--outbox", *option).startswith(("no dead events", "a relay will publish 0 dead"))
     bothends("dead", *verb, "--outbox", "--fingerprint", "8f", status=2)
     assert shelf.audits() == []
-    assert bothends("dead", *verb, "--outbox", "--dead-reason", "too_large").startswith(("seq", "1 asked for"))
+    assert bothends("dead", *verb, "--outbox", "--dead-reason", "too_large").startswith(("seq", "a relay will publish 1 dead"))
 
 
 def test_a_redrive_tells_of_requests_that_have_expired(bothends, shelf, project):

@@ -115,9 +115,9 @@ def test_resources_are_listed_without_making_them(bothends, broker, monkeypatch)
 def test_a_topic_without_the_consumers_queue_is_red_before_the_first_start(bothends, broker):
     assert findings() == {}
     broker.create_topic(TOPIC, 1)
-    assert "never gets the events" in findings()["topic_unavailable"]
+    assert "will never receive the events" in findings()["topic_unavailable"]
     assert lag(bothends) is None
-    assert f"it has no queue for {TOPIC}" in bothends("doctor", status=1)
+    assert f"the consumer has no queue for {TOPIC}" in bothends("doctor", status=1)
 
 
 def test_a_queue_that_was_made_anew_is_reported(bothends, broker):
@@ -150,7 +150,7 @@ def test_health_is_red_at_half_the_retention(bothends, broker):
     assert "backlog_old" not in findings()
     message.at_ms -= 2 * 3_600_000
     assert "has waited 5 h" in findings()["backlog_old"]
-    assert "keeps events for 8 h" in bothends("doctor", status=1)
+    assert "retains events for 8 h" in bothends("doctor", status=1)
 
 
 def test_a_worker_tells_the_age_that_the_broker_does_not(bothends, broker, monkeypatch):
@@ -174,7 +174,7 @@ def test_commands_that_need_positions_say_that_there_are_none(bothends, broker):
     bothends("consumers", "reset", "inventory.stock", "--to", "earliest", "--yes", status=2)
     assert "has no positions" in bothends.err
     assert bothends.json("topics", "map")[0]["handled_by"] == ["inventory.stock"]
-    assert "keeps no log" in bothends.err
+    assert "does not retain delivered events" in bothends.err
     assert "inventory.stock" in bothends("trace", "m1")
 
 
@@ -292,8 +292,8 @@ def test_the_queue_of_a_topic_that_its_consumer_has_dropped_is_named(bothends, b
     broker.create_topic("old.events", 1)
     broker.queues.create(PLACE.group, "old.events")
     assert [row["topic"] for row in bothends.json("topics", "check") if row["state"] == "unread"] == ["old.events"]
-    assert "stock old.events is not read, and goes on filling: delete it at the broker" in bothends("topics", "check")
-    assert "it no longer reads old.events" in " ".join(bothends("doctor", status=1).split())
+    assert "stock old.events is no longer read, and keeps growing: delete the queue" in bothends("topics", "check")
+    assert "the consumer no longer reads old.events" in " ".join(bothends("doctor", status=1).split())
 
 
 def test_checks_need_no_right_to_list_queues(bothends, broker, monkeypatch):
@@ -303,8 +303,8 @@ def test_checks_need_no_right_to_list_queues(bothends, broker, monkeypatch):
     bothends("topics", "create")
     monkeypatch.setattr(MemoryQueueServer, "places", deny)
     bothends("topics", "check")
-    assert "are not looked for: access denied" in bothends.err
-    assert "the right to list queues" in " ".join(bothends("doctor", status=1).split())
+    assert "no longer reads: access denied" in bothends.err
+    assert "permission to list queues" in " ".join(bothends("doctor", status=1).split())
 
 
 def test_a_detached_copy_does_not_take_its_own_queue_for_a_replaced_one(bothends, broker, monkeypatch):

@@ -51,7 +51,7 @@ def test_the_command_lists_the_longest_first(bothends: Cli, shelf: Shelf) -> Non
     ]
     assert "\x1b" not in bothends.out
     assert [one["message_id"] for one in bothends.json("running", "--consumer", "stock", "--limit", "1")] == ["m1"]
-    assert "the 1 longest of 3 runs" in bothends.err
+    assert "the 1 longest of 3 running calls" in bothends.err
     bothends("running", "--consumer", "nobody", status=2)
 
 
@@ -68,7 +68,7 @@ def test_status_counts_the_runs_and_health_names_a_long_one(bothends: Cli, shelf
     [stock] = numbers["consumers"]
     assert (stock["running"], [one["message_id"] for one in stock["long_runs"]]) == (7, ["m6", "m5", "m4", "m3", "m2"])
     assert "inventory.stock\torder.created\tk\t1\tm6" in bothends("status")
-    assert "7 runs in all: bothends running" in bothends.out
+    assert "to list all 7 running calls: bothends running" in bothends.out
     assert "inventory: running  consumer=inventory.stock  source=orders  attempt=1" in bothends("trace", "m0")
     stock |= {"stalled_s": 500.0, "lag": 3}
     [stalled] = [one for one in findings(numbers, status_hooks()) if one.kind == "stalled"]

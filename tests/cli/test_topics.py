@@ -50,7 +50,7 @@ def test_events_that_wait_for_the_default_topic_have_it_made(bothends: Cli, shel
     assert states(bothends, status=1)["inventory.events"] == ("missing", True)
     text = bothends("topics", "check", status=1)
     assert "2 waiting events" in text
-    assert "`bothends topics create` makes those that are missing" in text
+    assert "`bothends topics create` creates the missing topics" in text
     assert bothends.json("topics", "create")["created"] == ["inventory.events"]
     assert states(bothends, status=0)["inventory.events"] == ("ok", True)
 
@@ -96,7 +96,7 @@ def test_without_a_database_what_is_declared_is_made(
 ) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", url.format(nobody=nobody))
     assert bothends.json("topics", "create") == {"created": ["orders.events"], "there": []}
-    assert "note: topics that only waiting events of inventory name" in bothends.err
+    assert "note: could not check the topics of the events that are waiting in the outbox of inventory" in bothends.err
     assert "secret" not in bothends.err
 
 
@@ -120,7 +120,7 @@ def test_a_kafka_that_is_away_is_two_lines_within_three_seconds(
     assert waits_s == [2]
     what, fix = [line for line in bothends.err.splitlines() if not line.startswith("note: ")]
     assert what.startswith(f"error: kafka://{nobody}: ")
-    assert fix == "  do: see that the broker is up, and that `bothends config` shows the right URL"
+    assert fix == "  do: check that the broker is running, and that `bothends config` shows the right URL"
 
 
 @pytest.mark.parametrize("package", ["", "app."])
@@ -154,7 +154,7 @@ def test_topics_are_deleted_with_the_groups_that_read_no_other(bothends: Cli, sh
     bothends("topics", "delete", "orders.event", "--yes", status=2)
     assert "has no topic 'orders.event'" in bothends.err
     bothends("topics", "delete", "orders.events", status=2)
-    assert "give --yes" in bothends.err
+    assert "add --yes" in bothends.err
     assert states(bothends, status=0)["orders.events"] == ("ok", True)
     done = bothends.json("topics", "delete", "orders.events", "--yes", "--by", "anna")
     assert done == {"deleted": ["orders.events"], "groups": ["inventory.stock"]}

@@ -28,7 +28,7 @@ def test_what_relays_read_is_said_where_it_is_not_simply_the_table(bothends: Cli
         shelf.relay(name, left_s=60, wants="wal", source="standby", reason="another relay reads the log")
     said = bothends("status")
     assert "  1 relay polls: the role has no REPLICATION attribute\n" in said
-    assert "  1 relay reads the log (wal)\n" in said
+    assert "  1 relay reads the write-ahead log (wal)\n" in said
     assert "  2 relays stand by: another relay reads the log\n" in said
     [outbox] = bothends.json("status")["outboxes"]
     assert {r["source"] for r in outbox["relays"]} == {"poll", "wal", "standby"}
@@ -46,7 +46,7 @@ def test_slots_are_said_with_what_they_hold_back(bothends: Cli, pg_database: str
         db.execute("update bothends.relay_log set slot = %s where not messages", [slot])
         said = bothends("status")
         db.execute("select pg_drop_replication_slot(%s)", [slot])
-    assert re.search(f"  slot {slot} for rows: reserved, holds back [\\d.]+ [kM]B of the log, no relay reads it\n", said)
+    assert re.search(f"  slot {slot} for rows: reserved, retains [\\d.]+ [kM]B of WAL, no relay reads it\n", said)
 
 
 def test_what_waits_in_the_log_is_not_called_drained(bothends: Cli, pg_database: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -59,7 +59,7 @@ def test_what_waits_in_the_log_is_not_called_drained(bothends: Cli, pg_database:
         [numbers] = bothends.json("status")["outboxes"]
         db.execute("select pg_drop_replication_slot(slot_name) from pg_replication_slots where database = current_database()")
     assert ": 0 waiting in the table, " in said
-    assert re.search(r", what waits in the log is not counted \(its slot holds back [\d.]+ [kM]B\); 0 relays\n", said)
+    assert re.search(r", events in the write-ahead log are not counted \(the slot retains [\d.]+ [kM]B\); 0 relays\n", said)
     assert "  nothing waits in the table\n" in said
     assert "drained;" not in said
     assert numbers["drain_s"] is None
@@ -89,10 +89,10 @@ def test_a_schema_is_named_only_where_there_are_schemas(
     bothends: Cli, pg_database: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     bothends("dead", "list", status=2)
-    assert "error: sqlite:///shop.db has no tables of bothends\n" in bothends.err
+    assert "error: sqlite:///shop.db has no bothends tables\n" in bothends.err
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", pg_database)
     bothends("dead", "list", status=2)
-    assert "has no tables of bothends (schema bothends)\n" in bothends.err
+    assert "has no bothends tables (schema bothends)\n" in bothends.err
 
 
 @pytest.mark.parametrize("where", ["{nobody}/none", "/none?host=/not/there"])
@@ -136,4 +136,4 @@ def test_an_application_in_the_wrong_place_is_shown_the_right_one(bothends: Cli,
 def test_other_extra_arguments_have_the_help_named(bothends: Cli) -> None:
     bothends("status", "shop", "more", status=2)
     assert "Got unexpected extra argument" in bothends.err
-    assert "status --help` shows how it is used" in bothends.err
+    assert "status --help` shows the usage" in bothends.err

@@ -38,7 +38,7 @@ def test_the_tables_of_the_first_release_are_named_and_the_upgrade_says_what_to_
     assert (row["ok"], row["pending"][0]) == (False, "first_line")
     assert bothends.json("doctor", status=1)["risks"][0]["rule"] == "schema-version"
     assert "first_line up" in bothends("schema", "apply")
-    assert "allows no rolling upgrade" in bothends.err
+    assert "does not allow a rolling upgrade" in bothends.err
     bothends("schema", "status")
     assert bothends.json("status")["problems"] == []
 
@@ -89,4 +89,4 @@ def test_a_database_that_was_migrated_is_told_although_the_next_fails(bothends, 
 def test_a_role_that_may_not_migrate_is_told_to_use_the_owner(bothends, pg_database, monkeypatch):
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"{pg_database}?options=-c%20role%3Dpg_monitor")
     bothends("schema", "apply", status=1)
-    assert "do: run it as the tables' owner" in bothends.err
+    assert "do: run this command as the owner of the tables" in bothends.err

@@ -97,4 +97,4 @@ def test_a_port_that_is_taken_is_said(tmp_path: Path) -> None:
 
 def test_the_trouble_demo_never_runs_on_a_server(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.run(["demo", "--trouble", "--database", "postgresql://localhost/real"]) == 2
-    assert "goes only with" in capsys.readouterr().err
+    assert "can be combined only with" in capsys.readouterr().err

@@ -337,7 +337,7 @@ def test_an_answer_of_ones_own(lite):
         (["tasks:charge_order", "--call", "A-7"], "put each string in its own quotes"),
         (["tasks:charge_order", "--call", "POST /pay"], "a request needs an application"),
         (["tasks:charge_order", "--answer", "paid"], "write a URL"),
-        (["tasks:charge_order", "--database", "sqlite://"], "leave out --case and --database"),
+        (["tasks:charge_order", "--database", "sqlite://"], "omit --case and --database"),
         (["tasks", "--call", "7"], "write tasks:NAME"),
     ],
 )

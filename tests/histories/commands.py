@@ -16,7 +16,7 @@ from bothends.service import application
 from bothends.stores import schema
 from tests.histories.application import MODULE
 
-_UNEXPECTED = "run it with --debug to see where"
+_UNEXPECTED = "add --debug before the command name"
 
 
 class Answer(NamedTuple):

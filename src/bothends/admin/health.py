@@ -165,7 +165,7 @@ def _of_topics(name: str, status: OutboxNumbers) -> list[HealthFinding]:
                     for relay in status["relays"]
                     if topic["topic"] in relay["detail"]
                 ),
-                "is missing, is not accessible, or has no leader",
+                "is missing or has no leader, or access to it is denied",
             )
             fix = "`bothends doctor` finds unreachable brokers and missing topics; `bothends topics create` adds topics"
             results.append(

@@ -434,7 +434,7 @@ def test_contracts_and_the_registry_give_the_same_verdict(
         assert breaks == []
         register(registry_url, new)
         return
-    assert "the registry refuses it" in breaks[-1]
+    assert "the registry rejects the schema" in breaks[-1]
     assert ("may need BACKWARD" if (before, codec) == (None, "protobuf") else "`vat`") in breaks[0]
     with pytest.raises(RegistryError, match="answered 409"):
         register(registry_url, new)

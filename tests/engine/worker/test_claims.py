@@ -204,7 +204,7 @@ def test_a_reset_is_refused_while_a_worker_with_a_heartbeat_runs_a_handler(desk:
     with working(desk, broker, lease_s=4.0):
         try:
             assert begun.wait(HANG_S)
-            with pytest.raises(OperatorCommandRefused, match="still runs"):
+            with pytest.raises(OperatorCommandRefused, match="is still running"):
                 reset_to_the_end(desk, broker)
         finally:
             go_on.set()

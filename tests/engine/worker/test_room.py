@@ -47,7 +47,7 @@ def test_a_consumer_pauses_while_too_much_is_parked_and_goes_on_by_itself(
     def findings() -> list[str]:
         rows = desk.run(status.consumer_status(desk.store.admin))
         [mine] = [row for row in rows if row["consumer"] == desk.consumer.name]
-        return [finding.what for finding in health.of_consumer(mine) if "takes in nothing new" in finding.what]
+        return [finding.what for finding in health.of_consumer(mine) if "stopped fetching new messages" in finding.what]
 
     def make_retries_due() -> None:
         desk.connection.begin()

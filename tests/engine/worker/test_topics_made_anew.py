@@ -46,7 +46,7 @@ def messages(start: int, stop: int) -> list[tuple[str, str]]:
 
 def topics_lost(desk: Desk) -> list[str]:
     [status] = [one for one in desk.run(consumer_status(desk.store.admin)) if one["consumer"] == desk.consumer.name]
-    return [finding.what for finding in of_consumer(status) if "made anew" in finding.what]
+    return [finding.what for finding in of_consumer(status) if "recreated" in finding.what]
 
 
 @pytest.mark.parametrize("restarted", [False, True])
@@ -74,7 +74,7 @@ def test_every_event_of_a_topic_made_anew_is_handled_in_order(desk: Desk, broker
     assert [int(id) for id in desk.effects()[300:] if int(id) % 7 == 0] == [n for n in range(300, 900) if n % 7 == 0]
     assert sorted(map(int, desk.effects())) == list(range(900))
     [told] = topics_lost(desk)
-    assert f"topic {topic} was deleted and made anew" in told
+    assert f"topic {topic} was deleted and recreated" in told
 
 
 def test_an_unreadable_message_where_an_old_one_lay_is_kept(desk: Desk, broker: Broker, topic: str) -> None:

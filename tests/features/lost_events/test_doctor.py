@@ -57,9 +57,9 @@ def test_a_missing_topic_or_queue_for_manifests_is_named(ends):
     with closing(open_broker(ends.broker)) as broker:
         broker.forget(manifests.group_for(ends.name))
         assert queues_for(broker, topic).state(manifests.group_for(ends.name), topic) is None
-        assert risks() == {"manifest-queue": f"it has no queue for {topic}, so it would not notice a lost event"}
+        assert risks() == {"manifest-queue": f"the consumer has no queue for {topic}, so lost events would not be detected"}
         broker.delete_topic(topic)
-    assert "nothing is verified" in risks()["topic"]
+    assert "lost events are not detected" in risks()["topic"]
     ends.produce(outbox_keep=None)
     assert risks() == {}
     ends.produce(outbox_keep=timedelta(days=1))

@@ -162,7 +162,7 @@ def test_events_that_a_restored_producer_has_forgotten_are_not_asked_for_again_a
     until(lambda: ends.verified()["repair"] is None, said=ends.verified)
     finding = ends.findings()["events_missing"]
     assert ("--manifests" in finding["fix"], f"missing dismiss {ends.name}" in finding["fix"]) == (False, True)
-    assert "has forgotten the manifests of 11 of them" in ends("missing", "list") + ends.err
+    assert "no longer has the manifests for 11 of these events" in ends("missing", "list") + ends.err
     assert (ends.effects(), len(ends.missing()), ends.verified()["forgotten"]) == (["b1"], 11, 11)
 
 

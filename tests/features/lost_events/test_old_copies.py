@@ -80,7 +80,7 @@ def test_a_redriven_message_runs_although_the_inbox_has_forgotten_it(ends):
 @on_both_stores
 def test_a_reset_backwards_runs_it_again_and_says_so_before(forgetful):
     ends, reset = forgetful, ("consumers", "reset", forgetful.name, "--to", "earliest")
-    assert "the inbox may have forgotten 1, whose effects would happen again" in " ".join(ends(*reset, "--dry-run").split())
+    assert "1 may have been purged from the inbox and would take effect again" in " ".join(ends(*reset, "--dry-run").split())
     counts = ends.json(*reset, "--yes")
     assert (counts["again"], counts["forgotten"], counts["doubtful"]) == (1, 1, 0)
     ends.start("stock")
