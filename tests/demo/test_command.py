@@ -48,7 +48,7 @@ def test_a_file_without_orders_is_wrong_use(tmp_path: Path, capsys: pytest.Captu
     path = tmp_path / "empty.csv"
     path.write_text("InvoiceNo,StockCode,Description,Quantity,InvoiceDate,UnitPrice,CustomerID,Country\n")
     assert run(["demo", "--orders", str(path)]) == 2
-    assert "not one order" in "".join(capsys.readouterr())
+    assert "contains no orders" in "".join(capsys.readouterr())
 
 
 def test_a_bad_line_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -139,7 +139,7 @@ def test_who_dies_on_and_on_ends_the_run(fleet: DemoProcessGroup, tmp_path: Path
             process.running.wait(HANG_S)
             fleet.tend()
 
-    with pytest.raises(RuntimeError, match=r"work-stock ended with status 1(?s:.*)no such database"):
+    with pytest.raises(RuntimeError, match=r"work-stock exited with status 1(?s:.*)no such database"):
         die_on()
 
 

@@ -273,7 +273,7 @@ def test_what_never_settles_is_not_ok_and_says_what_waits(
     assert not result.ok
     assert result.lost == 30 + 2 * charged  # payments' effects, the charges, the confirmations
     assert result.wrong_sums == 0
-    assert any("nothing has moved" in problem and "lag=" in problem for problem in result.problems)
+    assert any("no progress for" in problem and "lag=" in problem for problem in result.problems)
 
 
 def test_a_worker_that_adds_twice_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:

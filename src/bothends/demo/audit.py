@@ -110,16 +110,18 @@ def _audit_consumer(
     for row in sorted(rows, key=lambda row: row.seq):
         order = due.get(row.invoice)
         if order is None or row.key != order.key:
-            description = f"{consumer}: an effect of {row.invoice!r} with key {row.key!r} (row {row.seq})"
+            description = f"{consumer}: unexpected effect of {row.invoice!r} with key {row.key!r} (row {row.seq})"
             findings.note("unexpected", description)
         if order is None:
             continue
         if row.invoice in seen:
-            findings.note("double_effects", f"{consumer}: {row.invoice} again (row {row.seq}, event {row.event_id})")
+            findings.note(
+                "double_effects", f"{consumer}: {row.invoice} was handled again (row {row.seq}, event {row.event_id})"
+            )
             continue
         seen.add(row.invoice)
         if order.position < highest.get(order.key, -1) and row.invoice not in late:
-            findings.note("order_violations", f"{consumer}: {row.invoice} of key {order.key} came late (row {row.seq})")
+            findings.note("order_violations", f"{consumer}: {row.invoice} (key {order.key}) came out of order (row {row.seq})")
         highest[order.key] = max(order.position, highest.get(order.key, -1))
     for invoice in due.keys() - seen:
         findings.note("lost", f"{consumer}: no effect of {invoice}")
@@ -130,7 +132,7 @@ def _audit_charges(findings: DemoAuditFindings, orders: Iterable[Order], charges
     seen: set[str] = set()
     for key, amount in charges:
         if key not in due:
-            findings.note("unexpected", f"gateway: {key!r} was charged, nothing asked for it")
+            findings.note("unexpected", f"gateway: {key!r} was charged without a matching order")
         elif key in seen:
             findings.note("double_effects", f"gateway: {key} was charged again")
         elif amount != due[key]:

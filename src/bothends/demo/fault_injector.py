@@ -220,9 +220,9 @@ class DemoFaultInjector:
         records, self._forgetting = self._forgetting.close(), None
         if records:
             self.acks_lost += 1
-            self._report.note(f"{progress:4.0%}  a relay died knowing that {records} events were confirmed")
+            self._report.note(f"{progress:4.0%}  a relay died before recording that {records} events were confirmed")
         else:
-            self._give_up("a relay that dies with a confirmation: there was nothing to publish")
+            self._give_up("a relay crash after the broker's confirmation: there was nothing to publish")
 
     def _begin_outage(self, fault: DemoPlannedFault, progress: float) -> bool:
         what = fault.action.removesuffix(" outage")
@@ -231,8 +231,8 @@ class DemoFaultInjector:
         elif self._proxies is not None and what in self._proxies.addresses:
             self._outage = what, DemoProxyOutage(self._proxies, what)
         else:
-            return self._give_up(f"the outage of the {what}: the URL names no single host and port")
-        self._report.note(f"{progress:4.0%}  the {what} is away")
+            return self._give_up(f"the {what} outage: the URL does not contain exactly one host and port")
+        self._report.note(f"{progress:4.0%}  the {what} is unavailable")
         return True
 
     def _tend_outage(self) -> None:
@@ -243,7 +243,7 @@ class DemoFaultInjector:
             self.outages += 1
             self._report.note(f"      the {what} is back")
         else:
-            self._give_up(f"the outage of the {what}: its lock could not be had")
+            self._give_up(f"the {what} outage: the lock could not be acquired")
 
     def _give_up(self, what: str) -> bool:
         self._given_up.append(what)
@@ -331,7 +331,7 @@ class DemoPositionRewindFault:
             if now < self._until:
                 self._again_at = now + _AGAIN_S
                 return False
-            self.how = f"{self._consumer} could not lose acknowledgements: {error}"
+            self.how = f"{self._consumer} could not simulate lost acknowledgements: {error}"
         self._workers.start()
         return True
 

@@ -106,7 +106,7 @@ class KafkaAddressRewriter:
             rows.append(struct.unpack_from("!hhh", body, at))
             tags, at = _uvarint(body, at + 6)
             if tags:
-                raise ValueError("an ApiVersions answer with tags in its rows is not known here")
+                raise ValueError("an ApiVersions response with tags in its rows is not supported")
         kept = _lowered(rows)
         packed = b"".join(struct.pack("!hhhB", *row, 0) for row in kept)
         return body[:2] + _to_uvarint(len(kept) + 1) + packed + body[at:]
@@ -149,7 +149,7 @@ class _KafkaFrameSplitter:
             head = data[at : at + self._head]
             (length,) = struct.unpack_from("!i", head)
             if not self._head - 4 <= length <= FRAME_MAX:
-                raise ValueError(f"not a Kafka frame: it says that it has {length} bytes")
+                raise ValueError(f"not a Kafka frame: its declared length is {length} bytes")
             if not wanted(head):
                 parts.append(_KafkaFramePart(head, b""))
                 self._left = length - (self._head - 4)

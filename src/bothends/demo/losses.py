@@ -60,11 +60,11 @@ class DemoEventLossScenario:
         self._place(1, self._orders)
         operator.until("all orders are published", self._all_lost)
         if more := len(self._lost) - 1:
-            self._report.note(f"it has lost {more} more: single ones, a run, the very last")
+            self._report.note(f"the broker has lost {more} more: isolated events, consecutive events, and the last event")
         about_s = 20 if self._deployment.broker.features.positions else 80
-        self._report.phase(f"consumers catch up, and name what is missing about {about_s} s later")
-        operator.until("consumers name what is missing", self._all_named)
-        self._report.phase("what is missing is sent again, and late events are redriven")
+        self._report.phase(f"consumers catch up, and report the missing events about {about_s} s later")
+        operator.until("consumers report the missing events", self._all_named)
+        self._report.phase("the missing events are resent, and late events are redriven")
         operator.repair()
 
     def _dropped(self) -> DemoDroppedRecords:
@@ -85,7 +85,7 @@ class DemoEventLossScenario:
             if consumer in self._caught_up_at.keys() - self._named_at.keys() and state.up_to_date and state.manifests_missing:
                 self._named_at[consumer] = time.monotonic()
                 self._report.note(
-                    f"{consumer} misses {len(state.missing)} events and {len(state.manifests_missing)} manifest, "
+                    f"{consumer} is missing {len(state.missing)} events and {len(state.manifests_missing)} manifest, "
                     f"{self._named_at[consumer] - self._caught_up_at[consumer]:.0f} s after catching up"
                 )
         return len(self._named_at) == len(_READERS)

@@ -76,7 +76,7 @@ class DemoCrashBeforeAckFault:
             return False
         self.close()
         if self.forgotten:
-            self.how = f"{self._consumer} lost {self.forgotten} settlements, and their leases run out"
+            self.how = f"{self._consumer} lost {self.forgotten} acknowledgements, so the messages' leases will expire"
         else:
             self.how = f"{self._consumer} had no acknowledgements to lose"
         self._workers.start()

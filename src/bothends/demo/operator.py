@@ -86,10 +86,10 @@ class SimulatedDemoOperator:
                 before = (effects, missing)
                 moved_at = now
             elif now - moved_at > PATIENCE_S:
-                raise DemoOperatorGaveUpError(f"nothing has moved for {PATIENCE_S:.0f} s while waiting until {what}")
+                raise DemoOperatorGaveUpError(f"no progress for {PATIENCE_S:.0f} s while waiting until {what}")
             if now - reported_at >= _TELL_S:
                 reported_at = now
-                self._report.note(f"{now - began:3.0f} s  {effects:,} of {self._due:,} effects, {missing:,} named as missing")
+                self._report.note(f"{now - began:3.0f} s  {effects:,} of {self._due:,} effects, {missing:,} reported missing")
             time.sleep(_LOOK_S)
 
     def ask(self, command: str) -> subprocess.CompletedProcess[str]:
@@ -105,14 +105,14 @@ class SimulatedDemoOperator:
                 timeout=_COMMAND_S,
             )
         except subprocess.TimeoutExpired as error:
-            raise DemoOperatorGaveUpError(f"`{command}` has not ended within {_COMMAND_S:.0f} s") from error
+            raise DemoOperatorGaveUpError(f"`{command}` did not finish within {_COMMAND_S:.0f} s") from error
 
     def _output_of(self, command: str) -> list[str]:
         self._report.command(command)
         done = self.ask(command)
         if done.returncode:
             output = done.stdout + done.stderr
-            raise DemoOperatorGaveUpError(f"`{command}` ended with status {done.returncode}: {output[-2000:]}")
+            raise DemoOperatorGaveUpError(f"`{command}` exited with status {done.returncode}: {output[-2000:]}")
         return done.stdout.splitlines()
 
     def do(self, command: str) -> list[str]:
@@ -147,7 +147,7 @@ class SimulatedDemoOperator:
                     self.do(f"bothends dead redrive --consumer {consumer} --dead-reason late")
             return all_handled and all(state.verified for state in states.values())
 
-        self.until("all is handled and verified", is_whole)
+        self.until("all events are handled and verified", is_whole)
 
 
 @dataclass(frozen=True)

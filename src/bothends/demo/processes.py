@@ -194,7 +194,8 @@ class DemoProcessGroup:
                 process.restarts += 1
                 if process.restarts > RESTARTS_MAX or (process.started == 1 and process.running.returncode == 2):
                     raise RuntimeError(
-                        f"{process.name} ended with status {process.running.returncode}; its log ends:\n{process.last_words()}"
+                        f"{process.name} exited with status {process.running.returncode}; "
+                        f"its log ends with:\n{process.last_words()}"
                     )
                 process.start()
 

@@ -15,8 +15,8 @@ from bothends.demo.audit import DemoAuditFindings
 
 _ROWS = (
     ("events", "orders placed"),
-    ("published", "records in the topics (more than once is allowed)"),
-    ("deliveries", "deliveries, as far as workers lived to count them"),
+    ("published", "records in the topics (duplicates are allowed)"),
+    ("deliveries", "deliveries (killed workers may undercount)"),
     ("duplicates", "duplicates that inboxes dropped"),
     ("charges", "charges at the gateway"),
     ("kills", "processes killed with SIGKILL"),
@@ -26,18 +26,18 @@ _ROWS = (
     ("double_effects", "double effects"),
     ("order_violations", "out of order per key"),
     ("conflicts", "conflicts"),
-    ("parked", "still parked"),
+    ("parked", "still parked (waiting for a retry)"),
     ("dead", "dead letters"),
-    ("unexpected", "effects that nothing asked for"),
+    ("unexpected", "unexpected effects"),
     ("wrong_sums", "wrong sums"),
 )
 _LOSS_ROWS = (
     ("dropped", "events that the broker confirmed and lost"),
-    ("manifests_dropped", "manifests that it lost"),
-    ("named", "events named as missing (a lost manifest's cannot be)"),
-    ("named_wrongly", "named although not lost"),
-    ("not_named", "lost and not named"),
-    ("late", "late deliveries, redriven after later events of their key"),
+    ("manifests_dropped", "manifests that the broker lost"),
+    ("named", "events reported missing (except those in a lost manifest)"),
+    ("named_wrongly", "reported missing but not lost"),
+    ("not_named", "lost but not reported"),
+    ("late", "late deliveries, redriven after newer events with the same key"),
 )
 _MUST_BE_ZERO = {
     "lost",
@@ -188,10 +188,10 @@ class DemoProgressDisplay:
             style = ("bold red" if value else "green") if name in _MUST_BE_ZERO else None
             table.add_row(title, f"{value:,}", style=style)
         if result.loss and result.loss.seconds_to_naming is not None:
-            table.add_row("seconds from catching up to naming", f"{result.loss.seconds_to_naming:.1f}")
-        table.add_row("seconds, with all starts, restarts and outages", f"{result.seconds:.1f}")
+            table.add_row("seconds from catching up to reporting the loss", f"{result.loss.seconds_to_naming:.1f}")
+        table.add_row("seconds, including startup, restarts and outages", f"{result.seconds:.1f}")
         if result.sources.keys() - {"poll"}:
-            table.add_row("relays began to read", ", ".join(f"{name} {count}" for name, count in result.sources.items()))
+            table.add_row("relay starts, by source", ", ".join(f"{name} {count}" for name, count in result.sources.items()))
         self._console.print(table)
         for problem in result.problems:
             self.note(problem)

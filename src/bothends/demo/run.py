@@ -71,7 +71,7 @@ def run_demo(options: DemoOptions, report: DemoProgressDisplay) -> DemoResult:
     """
     orders = options.source.orders()
     if not orders:
-        raise InvalidOrders("there is not one order in the input")
+        raise InvalidOrders("the input contains no orders")
     folder = Path(tempfile.mkdtemp(prefix="bothends-demo-"))
     deployment = DemoDeployment(
         names.new_run(),
@@ -182,7 +182,7 @@ class _DemoRun:
             from bothends.demo.deployment import sweep
 
             for slot in sweep(self._options.database):
-                self._report.note(f"dropped {slot}: a demo that was killed had left this replication slot")
+                self._report.note(f"dropped the replication slot {slot}, which a killed demo had left behind")
 
     def _start_proxies(self) -> dict[str, TcpAddress]:
         """Starts the proxies if outages are planned. Otherwise all processes connect directly."""
@@ -293,7 +293,7 @@ class _DemoRun:
                 moved_at = now
             elif now - moved_at > self._stuck_s:
                 self._last = count_pending(self._deployment, self._marks)
-                self._result.problems.append(f"nothing has moved for {self._stuck_s:.0f} s: {self._last}")
+                self._result.problems.append(f"no progress for {self._stuck_s:.0f} s: {self._last}")
                 return False
 
     def _counts(self) -> tuple[int, int]:
@@ -307,7 +307,7 @@ class _DemoRun:
         for n, code in enumerate(codes):
             if code:
                 log = self._deployment.folder.joinpath("logs", f"producer-{n}.log").read_text(errors="replace")
-                raise RuntimeError(f"producer {n} ended with status {code}:\n{log[-2000:]}")
+                raise RuntimeError(f"producer {n} exited with status {code}:\n{log[-2000:]}")
         return None in codes
 
     def _audit(self, settled: bool) -> None:

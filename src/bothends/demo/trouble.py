@@ -53,7 +53,7 @@ _TROUBLES = {
     "receipts that were never sent": f"{_OPEN} and owner = 'team-customer-care'",
     "parcels that cannot leave": f"{_OPEN} and owner = 'team-logistics'",
     "orders that cannot be paid": f"{_OPEN} and owner = 'team-payments'",
-    "a list of bestsellers that falls behind": "select paused from bothends_consumers where name = 'shop.bestsellers'",
+    "a bestseller list that is out of date": "select paused from bothends_consumers where name = 'shop.bestsellers'",
 }
 """The problems that the user must fix, each with a query that returns 0 once it is fixed."""
 
@@ -79,7 +79,7 @@ async def _run(port: int | None, seed: int, say: Callable[[str], object]) -> Non
         await _night(customers, db)
         async with running(customers.shop):
             with nullcontext() if port is None else _dashboard(port) as url:
-                say("Orders keep coming in, and you are on call. Find and mend:")
+                say("Orders keep coming in, and you are on call. Find and fix:")
                 say("".join(f"  - {trouble}\n" for trouble in _TROUBLES))
                 if url is not None:
                     say(f"Open the dashboard:   {url}")
@@ -171,7 +171,7 @@ async def _until(db: sqlite3.Connection, condition: str) -> None:
     deadline = time.monotonic() + _NIGHT_MAX_S
     while db.execute(f"select {condition}").fetchone() != (1,):
         if time.monotonic() > deadline:
-            raise BothendsError(f"the shop has not got through its night in {_NIGHT_MAX_S:.0f} s; see if the disk is full")
+            raise BothendsError(f"the shop's setup did not finish in {_NIGHT_MAX_S:.0f} s; check whether the disk is full")
         await asyncio.sleep(0.05)
 
 

@@ -323,7 +323,7 @@ def _cut(text: str, hide: Callable[[str], str] = str) -> str:
 
 
 class JsonFormatter(logging.Formatter):
-    """One JSON object per line."""
+    """Formats each log record as one line of JSON."""
 
     def __init__(self, always: dict[str, object] | None = None) -> None:
         super().__init__()

@@ -50,48 +50,54 @@ OF_PROCESSES = {
         "counter", "consumer outcome", "Deliveries and retries: processed, parked, dead, duplicate, conflict or ignored."
     ),
     "handler_attempts_total": MetricDefinition(
-        "counter", "consumer outcome", "Attempts as the retry policy counts them: ok or error."
+        "counter", "consumer outcome", "Attempts, as counted by the retry policy: ok or error."
     ),
-    "inbox_duplicates_total": MetricDefinition("counter", "consumer", "Duplicates that the inbox kept from the handlers."),
+    "inbox_duplicates_total": MetricDefinition("counter", "consumer", "Duplicate messages that the inbox dropped."),
     "handler_duration_seconds": MetricDefinition(
-        "histogram", "consumer handler outcome", "Calls of a handler, including repeats after a rollback: ok or error."
+        "histogram", "consumer handler outcome", "Duration of handler calls, including repeats after a rollback: ok or error."
     ),
     "task_duration_seconds": MetricDefinition(
-        "histogram", "consumer task outcome", "Those calls of a handler that run a Django task, by the task: ok or error."
+        "histogram", "consumer task outcome", "Duration of handler calls that run a Django task, by task: ok or error."
     ),
     "delivery_latency_seconds": MetricDefinition(
-        "histogram", "consumer", "From the event's time to its handler's commit, including delays, retries and redrives."
+        "histogram",
+        "consumer",
+        "Time from an event's timestamp to its handler's commit, including delays, retries and redrives.",
     ),
     "process_restarts_total": MetricDefinition("counter", "child", "Child processes that died or could not be started."),
-    "process_live": MetricDefinition("gauge", "", "1 if /livez answers 200."),
-    "process_ready": MetricDefinition("gauge", "", "1 if /readyz answers 200."),
+    "process_live": MetricDefinition("gauge", "", "1 if /livez returns 200."),
+    "process_ready": MetricDefinition("gauge", "", "1 if /readyz returns 200."),
 }
 OF_DATABASES = {
     "database_up": MetricDefinition(
-        "gauge", "outbox", "1 if the database could be read. If not, its other gauges are left out."
+        "gauge", "outbox", "1 if the database could be read. Otherwise, its other gauges are omitted."
     ),
-    "broker_up": MetricDefinition("gauge", "consumer", "1 if the broker reported the lag. If not, lag and work are left out."),
-    "relays_alive": MetricDefinition("gauge", "outbox", "Relays with a lease."),
+    "broker_up": MetricDefinition(
+        "gauge", "consumer", "1 if the broker reported the lag. Otherwise, the lag and work gauges are omitted."
+    ),
+    "relays_alive": MetricDefinition("gauge", "outbox", "Running relays (relays that hold a lease)."),
     "outbox_pending": MetricDefinition("gauge", "outbox", "Events that are due and not yet published."),
     "outbox_topic_pending": MetricDefinition(
         "gauge", "outbox destination", "Waiting events by topic, for topics that have any."
     ),
     "outbox_oldest_age_seconds": MetricDefinition("gauge", "outbox", "Age of the oldest waiting event."),
     "outbox_drain_seconds": MetricDefinition(
-        "gauge", "outbox", "Time until no event waits, at the current rates; +Inf for never."
+        "gauge", "outbox", "Time until the outbox is empty at the current rates; +Inf for never."
     ),
-    "outbox_delayed": MetricDefinition("gauge", "outbox", "Events that wait for their delivery time."),
-    "outbox_timers": MetricDefinition("gauge", "outbox", "Named timers that wait, counted up to 10,000."),
-    "outbox_timers_due": MetricDefinition("gauge", "outbox", "Those of them that are due, and have not fired yet."),
-    "outbox_dead": MetricDefinition("gauge", "outbox", "Events that relays have given up."),
+    "outbox_delayed": MetricDefinition("gauge", "outbox", "Delayed events that are waiting for their delivery time."),
+    "outbox_timers": MetricDefinition("gauge", "outbox", "Pending named timers, counted up to 10,000."),
+    "outbox_timers_due": MetricDefinition("gauge", "outbox", "Named timers that are due but have not fired yet."),
+    "outbox_dead": MetricDefinition("gauge", "outbox", "Events that relays no longer try to publish."),
     "outbox_troubles": MetricDefinition(
         "gauge", "outbox", "Above 0 if a relay has stopped with an error, or cannot use the broker."
     ),
-    "outbox_retained_bytes": MetricDefinition("gauge", "outbox", "Write-ahead log that the relays' slots hold back."),
-    "consumer_info": MetricDefinition("gauge", "consumer owner runbook", "Always 1. Join it to send alerts to the owner."),
+    "outbox_retained_bytes": MetricDefinition("gauge", "outbox", "Write-ahead log retained by the relays' replication slots."),
+    "consumer_info": MetricDefinition(
+        "gauge", "consumer owner runbook", "Always 1. Join on this metric to route alerts to the consumer's owner."
+    ),
     "consumer_alive": MetricDefinition("gauge", "consumer", "1 if a worker is alive."),
     "consumer_troubles": MetricDefinition(
-        "gauge", "consumer", "Above 0 if workers have stopped, crash, are stuck, or lack a topic."
+        "gauge", "consumer", "Above 0 if workers have stopped, keep crashing or are stuck, or if a topic is missing."
     ),
     "consumer_paused": MetricDefinition("gauge", "consumer", "1 if an operator has paused the consumer."),
     "consumer_lag": MetricDefinition("gauge", "consumer", "Messages at the broker that the consumer has not yet finished."),
@@ -99,53 +105,67 @@ OF_DATABASES = {
         "gauge", "consumer", "Time to handle the lag at the current rate; +Inf for never."
     ),
     "consumer_work": MetricDefinition(
-        "gauge", "consumer", "For autoscalers: messages that wait, run, or are due within two minutes. 0 while paused."
+        "gauge", "consumer", "For autoscalers: messages that are waiting, running, or due within two minutes. 0 while paused."
     ),
     "consumer_useful_workers": MetricDefinition(
-        "gauge", "consumer", "For autoscalers: how many workers can share that work (partitions with lag, and due keys)."
+        "gauge",
+        "consumer",
+        "For autoscalers: how many workers can share the consumer's work (partitions with lag, and due keys).",
     ),
     "parked_messages": MetricDefinition(
-        "gauge", "consumer", "Messages that wait for a retry, or behind another one of their key."
+        "gauge", "consumer", "Parked messages: waiting for a retry, or behind another message with the same key."
     ),
-    "parked_keys": MetricDefinition("gauge", "consumer", "Keys of those messages, and keys that are held."),
+    "parked_keys": MetricDefinition("gauge", "consumer", "Keys that have parked messages or are held behind a dead letter."),
     "waiting_messages": MetricDefinition(
-        "gauge", "consumer", "Messages that wait at no attempt, as for a limit. They are not `parked`."
+        "gauge", "consumer", "Messages waiting without using a retry, for example for a limit. Not counted as `parked`."
     ),
-    "limit_waiting_keys": MetricDefinition("gauge", "consumer limit", "Keys that wait for a limit. Left out while none does."),
+    "limit_waiting_keys": MetricDefinition("gauge", "consumer limit", "Keys waiting for a limit. Omitted if there are none."),
     "limit_oldest_age_seconds": MetricDefinition(
-        "gauge", "consumer limit", "How long the first message has waited for that limit."
+        "gauge", "consumer limit", "How long the first message has waited for the limit."
     ),
     "parked_oldest_age_seconds": MetricDefinition("gauge", "consumer", "The longest time that a parked key has waited."),
-    "parked_full": MetricDefinition("gauge", "consumer", "1 if the consumer takes in nothing new, because too much is parked."),
+    "parked_full": MetricDefinition(
+        "gauge", "consumer", "1 if the consumer has stopped fetching messages because too many are parked."
+    ),
     "outage_age_seconds": MetricDefinition(
-        "gauge", "consumer name system", "How long a handler or task has waited for an unavailable system. Left out if none."
+        "gauge",
+        "consumer name system",
+        "How long a handler or task has waited for an unavailable system. Omitted if there is no outage.",
     ),
     "held_keys": MetricDefinition("gauge", "consumer", "Keys that are held behind a dead letter."),
-    "dead_letters": MetricDefinition("gauge", "consumer reason", "Open dead letters, by the reason of their cause."),
+    "dead_letters": MetricDefinition("gauge", "consumer reason", "Open dead letters, by reason."),
     "dead_letters_on_hold": MetricDefinition("gauge", "consumer", "Open dead letters whose cause an operator has put on hold."),
-    "alerts_firing": MetricDefinition("gauge", "kind where", "Alerts of `bothends metrics --port` that have not ended."),
+    "alerts_firing": MetricDefinition("gauge", "kind where", "Alerts of `bothends metrics --port` that are still firing."),
     "alerts_unsent": MetricDefinition("gauge", "", "Alerts that have not yet reached their webhook."),
-    "dead_letter_causes": MetricDefinition("gauge", "consumer", "Different fingerprints among the open dead letters."),
+    "dead_letter_causes": MetricDefinition("gauge", "consumer", "Distinct causes (fingerprints) among the open dead letters."),
     "dead_letter_oldest_age_seconds": MetricDefinition(
         "gauge", "consumer", "Age of the oldest open dead letter that is not on hold."
     ),
-    "sagas_open": MetricDefinition("gauge", "consumer", "Instances of a saga that a message can still change, up to 10,000."),
-    "sagas_overdue": MetricDefinition(
-        "gauge", "consumer", "Instances whose deadline was due five minutes ago, and has had no effect."
+    "sagas_open": MetricDefinition(
+        "gauge", "consumer", "Open saga instances, which a message can still change, counted up to 10,000."
     ),
-    "sagas_stuck": MetricDefinition("gauge", "consumer", "Instances that need a person for another reason."),
+    "sagas_overdue": MetricDefinition(
+        "gauge", "consumer", "Saga instances with a deadline that has not been handled five minutes after it was due."
+    ),
+    "sagas_stuck": MetricDefinition(
+        "gauge", "consumer", "Saga instances that need an operator for a reason other than an overdue deadline."
+    ),
     "consumer_verified": MetricDefinition(
-        "gauge", "consumer", "1 if manifests come for all its topics and for its latest sources."
+        "gauge", "consumer", "1 if the consumer receives manifests for all its topics and recent sources."
     ),
     "events_missing": MetricDefinition(
-        "gauge", "consumer", "Published events that never arrived. Left out until a manifest has come."
+        "gauge", "consumer", "Published events that never arrived. Omitted until the first manifest arrives."
     ),
-    "manifests_missing": MetricDefinition("gauge", "consumer", "Manifests that never arrived. Left out until one has come."),
+    "manifests_missing": MetricDefinition(
+        "gauge", "consumer", "Manifests that never arrived. Omitted until the first manifest arrives."
+    ),
     "verified_age_seconds": MetricDefinition(
-        "gauge", "consumer", "Age of the time up to which all its sources are verified. Lag and missing events let it grow."
+        "gauge",
+        "consumer",
+        "Time since the point up to which all the consumer's sources are verified. Grows with lag and missing events.",
     ),
     "verification_stalled": MetricDefinition(
-        "gauge", "consumer", "Above 0 if, while a worker lives, no manifest has come or none was compared for ten minutes."
+        "gauge", "consumer", "Above 0 if a worker is running, but no manifest has arrived or been compared for ten minutes."
     ),
     "job_late_seconds": MetricDefinition("gauge", "consumer", "How long ago a scheduled job's next run should have begun."),
 }

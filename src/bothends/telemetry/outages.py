@@ -74,7 +74,9 @@ def lost(url: str, user: str, error: object, *, refused: bool = False) -> None:
         lasts_s = round(now - outage.began_at, 1)
         failures = outage.failures
     if refused:
-        _log.error("refused", **fields, effect="it is tried again", do="remove the cause; `bothends doctor` may name it")
+        _log.error(
+            "refused", **fields, effect="the operation is retried", do="fix the cause; `bothends doctor` may identify it"
+        )
     elif first:
         _log.warning("outage_began", **fields)
     else:

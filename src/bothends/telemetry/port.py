@@ -64,7 +64,7 @@ class _MetricsRequestHandler(BaseHTTPRequestHandler):
             text = "\n".join(problems or ["ok"]) + "\n"
         else:
             status = 404
-            text = "this port has /metrics, /livez and /readyz\n"
+            text = "this port serves /metrics, /livez and /readyz\n"
         body = text.encode()
         self.send_response(status)
         self.send_header("Content-Type", CONTENT_TYPE)

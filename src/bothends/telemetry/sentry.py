@@ -126,7 +126,9 @@ def guarded() -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        _log.warning("sentry_failed", error=type(error).__name__, effect="Sentry may lack an event, or a run's scope")
+        _log.warning(
+            "sentry_failed", error=type(error).__name__, effect="a Sentry event, or the scope of a handler call, may be missing"
+        )
 
 
 class _SentryProcessorWithRedactor(NamedTuple):

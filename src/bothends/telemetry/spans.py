@@ -144,7 +144,7 @@ class SpanRecorder:
         except Exception as error:
             if time.monotonic() >= self._warn_at:
                 self._warn_at = time.monotonic() + _WARN_AGAIN_S
-                _log.warning("span_lost", error=error, do="correct your sampler")
+                _log.warning("span_lost", error=error, do="fix your sampler")
             return NonRecordingSpan(parent)
 
     def _start(
