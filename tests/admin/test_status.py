@@ -227,7 +227,7 @@ MISSING = SLOT | {"wal_status": "missing", "retained_bytes": None}
         (SLOT, "auto", "no live relay reads slot be_orders, which carries rows"),  # it reads, but a slot of its own
         (SLOT, "message", "no live relay reads slot be_orders, which carries rows"),
         (SLOT | {"carries": "messages"}, "message", ""),
-        (SLOT | {"carries": "messages"}, "wal", "no live relay reads slot be_orders, which has messages"),
+        (SLOT | {"carries": "messages"}, "wal", "no live relay reads slot be_orders, which carries messages"),
         (SLOT | {"carries": "messages", "retained_bytes": 10}, "poll", "which carries messages and retains 0 kB"),
         (SLOT | {"retained_bytes": 1_000_000}, "poll", "which carries rows and retains 1.0 MB of WAL"),
         (SLOT | {"temporary": True, "active": True}, "auto", ""),

@@ -115,6 +115,6 @@ def test_a_sum_with_a_count_that_has_stopped_is_not_exact_either():
 
 def test_the_trace_of_a_key_says_that_it_has_more(bothends, shelf):
     shelf.outbox(21)
-    assert "and at least 1 earlier ones" in bothends("trace", "--key", "k1")
+    assert "and at least 1 earlier events" in bothends("trace", "--key", "k1")
     assert len(bothends.json("trace", "--key", "k1")) == 20
     assert "the latest 20 of at least 21 events" in bothends.err

@@ -72,7 +72,7 @@ def print_letters(letters: Sequence[Mapping[str, Any]], options: str = "") -> No
             line = f"  [cyan]{{:>{number + 4}}}[/]  {{:>9}}  {{:<{named}}}  {{}}"
             paint(line, row["id"], age, _short(row["name"], named), key)
     last = letters[-1]
-    paint("\n`bothends dead show {}{}` shows the details; `--group fingerprint` shows one entry per cause", last["id"], options)
+    paint("\n`bothends dead show {}{}` shows details; `--group fingerprint` lists the causes", last["id"], options)
 
 
 def print_groups(groups: Sequence[Mapping[str, Any]], options: str = "") -> None:
@@ -174,7 +174,7 @@ def _print_next_steps(letter: Mapping[str, Any], options: str) -> None:
         killed = letter["reason"] == "worker_lost"  # the cause is its own handler, or a process that was killed from outside
         _print_steps(
             [
-                f"{'the worker was killed (deployment, memory limit), or ' if killed else ''}the code is fixed:  bothends "
+                f"{'the worker was killed (deployment, memory limit), or ' if killed else ''}the code is fixed:   bothends "
                 f"dead redrive {letter['id']}{options}",
                 f"the data is wrong:   bothends dead edit {letter['id']} --redrive{options}",
                 f"not needed:          bothends dead discard {letter['id']}{options}",
