@@ -1,4 +1,4 @@
-"""Follows docs/how-to/django.md from ``startproject`` on, and runs the example that it builds."""
+"""Follows docs/how-to/django.md from ``startproject`` on, then django-tests.md, and runs the example that they build."""
 
 import os
 import subprocess
@@ -12,6 +12,7 @@ from tests.docs.running import Reader
 from tests.waiting import HANG_S
 
 PAGE = blocks(ROOT / "docs/how-to/django.md")
+TESTS_PAGE = blocks(ROOT / "docs/how-to/django-tests.md")
 EXAMPLE = ROOT / "examples/django_shop"
 
 
@@ -30,6 +31,7 @@ def server(pg_database):
 def test_the_guide_is_true(server, tmp_path):
     with Reader(tmp_path, replace={'"NAME": "shop"': f'"NAME": "{server["PGDATABASE"]}"'}, environment=server) as reader:
         reader.read(PAGE)
+        reader.read(TESTS_PAGE)
 
 
 def test_the_example_has_the_files_of_the_guide_and_passes_its_test(server):

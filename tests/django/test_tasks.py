@@ -7,6 +7,7 @@ from tests.django.task_projects import BACKEND, INTERFACE, dead, effects, write_
 from tests.docs.pages import blocks
 
 PAGE = Path(__file__).parents[2] / "docs/how-to/django-tasks.md"
+REFERENCE = Path(__file__).parents[2] / "docs/reference/tasks.md"
 TASKS = """
 import time
 from pathlib import Path
@@ -285,17 +286,11 @@ def test_the_names_of_arguments_fit_the_call_and_change_neither_its_limit_nor_it
 
 
 def test_the_page_is_true(on_sqlite):
-    first, tasks, progress, options, handlers = (block.text for block in blocks(PAGE))
-    on_sqlite.write(
-        "shop/models.py",
-        """
-        from datetime import date
-        from django.db import models
-        class Account(models.Model):
-            points = models.IntegerField(default=0)
-            expired_for = models.TextField(default=f"{date.today():%Y-%m}")""",
-    )
-    on_sqlite.write("shop/tasks.py", tasks.replace("from django.tasks import task", INTERFACE))
+    first, models, tasks, progress, options = (block.text for block in blocks(PAGE))
+    more_options, handlers, periodic_task = (block.text for block in blocks(REFERENCE))
+    expired_for = """    expired_for = models.TextField(default=f"{date.today():%Y-%m}")"""
+    on_sqlite.write("shop/models.py", f"from datetime import date\n{models}{expired_for}")
+    on_sqlite.write("shop/tasks.py", tasks.replace("from django.tasks import task", INTERFACE) + periodic_task)
     on_sqlite.write("shop/progress.py", progress)
     on_sqlite.settings(f"INSTALLED_APPS = ['shop']\n{first}")
     on_sqlite.migrate()
@@ -305,6 +300,8 @@ def test_the_page_is_true(on_sqlite):
         print(id := sign_up(), progress(id))""").split()
     assert said == "Ready"
     on_sqlite.settings(options)
+    assert "no issues" in on_sqlite.manage("check")
+    on_sqlite.settings(more_options)
     on_sqlite.write("shop/handlers.py", handlers)
     on_sqlite.start("bothends", "run")
     on_sqlite.until(lambda: on_sqlite.sql("select points from shop_account") == [(100,)])

@@ -1,4 +1,4 @@
-"""The harness for Django, in the tests of a generated project: `harness_cases.py.txt` and the examples of the guide."""
+"""The harness for Django, in the tests of a generated project: `harness_cases.py.txt` and the reference's case."""
 
 from pathlib import Path
 
@@ -50,14 +50,57 @@ def with_times(connection):
 def with_a_callback(connection):
     return [Noted("late")]
 """
+WITH_TEST_CASE = """
+from django.db import transaction
+from django.test import TestCase
+
+from bothends.django import outbox
+from bothends.django.testing import Harness
+from shop.events import OrderPlaced
+from shop.models import Stock
+
+class OrderTests(TestCase):
+    def test_an_order_reserves_stock(self):
+        Stock.objects.create(sku="brie", left=5)
+        with Harness(deliver_twice=True) as h:
+            with transaction.atomic():                   # or call your view: self.client.post(...)
+                outbox.add(OrderPlaced("17"))
+            h.settle()
+            self.assertEqual(h.published(OrderPlaced), [OrderPlaced("17")])
+            self.assertEqual(h.dead, [])
+        self.assertEqual(Stock.objects.get().left, 4)
+"""
+WITH_PYTEST = """
+import pytest
+from django.db import transaction
+
+from bothends.django import outbox
+from bothends.django.testing import Harness
+from shop.events import OrderPlaced
+from shop.models import Stock
+
+@pytest.fixture
+def h(db):
+    with Harness() as harness:
+        yield harness
+
+def test_an_order_reserves_stock(h):
+    Stock.objects.create(sku="brie", left=5)
+    with transaction.atomic():
+        outbox.add(OrderPlaced("17"))
+    assert h.settle().dead == []
+    assert Stock.objects.get().left == 4
+"""
 CASES = Path(__file__).with_name("harness_cases.py.txt").read_text()
 
 
 def shop(project):
     project.write("shop/models.py", MODELS + MORE_MODELS)
     project.write("shop/handlers.py", HANDLERS)
-    for block in blocks(ROOT / "docs/how-to/django-tests.md"):
-        project.write(block.text.partition("\n")[0].removeprefix("# "), block.text)
+    project.write("shop/test_orders.py", WITH_TEST_CASE)
+    project.write("shop/test_with_pytest.py", WITH_PYTEST)
+    [cases] = [block for block in blocks(ROOT / "docs/reference/django.md") if block.file == "shop/cases.py"]
+    project.write(cases.file, cases.text)
 
 
 def test_djangos_runner_passes_the_cases_and_the_guide(project):
