@@ -86,13 +86,13 @@ def test_every_act_names_its_operator_and_a_second_press_changes_nothing(shop: S
 @one_store
 def test_what_runs_is_on_its_page_and_a_long_run_on_the_first(shop: Shop) -> None:
     client, pages = shop.client(), ("/", f"/consumer?consumer={STOCK}")
-    assert "Nothing runs" in client.get("/running").text
+    assert "Nothing is running" in client.get("/running").text
     assert not any("Running now" in client.get(page).text for page in pages)
     shop.run("r1", StartMarkerCallInfo("orders", "r1", "order.created", b"k7", 2), age_s=3_600.0)
     shop.run("r2,r3", age_s=2.0)
     for page in (*pages, "/running"):
-        assert re.search(r"(?s)order\.created.*k7.*name not known.*one of 2 messages", client.get(page).text)
-    assert "Runs now" in client.get("/message?q=r1").text
+        assert re.search(r"(?s)order\.created.*k7.*name unknown.*one of 2 messages", client.get(page).text)
+    assert "<b>Running now</b>" in client.get("/message?q=r1").text
     route = next(one for one in VIEWS if one.path == "/api/running")
     answer = as_documented(route, client.get(f"/api/running?consumer={STOCK}&limit=1"))
     assert ([one["key"] for one in answer["runs"]], answer["count"]) == (["k7"], 2)
@@ -327,7 +327,7 @@ def test_the_first_page_says_when_a_limit_is_reached(shop: Shop, monkeypatch: py
             now_s += 10
             forecasts = shop.client().get("/api/status").json()["forecasts"]
         assert [one["in_s"] for one in forecasts] == [1000 - 40, 7200 - 40]
-        assert "in about <b>16\xa0min</b> it stops taking new messages" in shop.client().get("/").text
+        assert "in about <b>16\xa0min</b> the consumer stops fetching new messages" in shop.client().get("/").text
 
 
 def test_one_jump_is_no_trend_and_old_numbers_are_forgotten() -> None:
@@ -391,7 +391,7 @@ def test_a_page_shows_the_characters_that_would_reorder_it_but_a_form_keeps_them
 def test_the_page_of_a_dead_letter_takes_no_own_reason_for_a_resend_and_no_expiry_for_success(new_shop: Shop) -> None:
     client, number = new_shop.client(), new_shop.letter("m1", b"k1", reason="late")
     page = f"/dead-letters/inventory/{number}"
-    assert "The cause is gone?" in client.get(page).text
+    assert "Is the cause fixed?" in client.get(page).text
     assert "lost and resent" not in client.get(page).text + client.get("/redrive", params=CAUSE).text
     headers = pack_headers([("ce_deadline", b"2001-01-01T00:00:00Z"), ("ce_replyto", b"shop.replies")])
     new_shop.shelf.sql("update {s}.dead_letters set state = 'done', headers = :headers", headers=headers)

@@ -140,20 +140,20 @@ def act_on_dead_letters(page: Page) -> None:
     press(page, "Put on hold")
     expect(page.get_by_role("status")).to_contain_text("on hold until")
     page.locator(".item", has_text="fix on Monday").get_by_role("link", name="Details").click()
-    press(page, "End the hold", "Redrive 2…", "Start the redrive", "Cancel the rest", "Back to Now", "Details")
+    press(page, "End the hold", "Redrive 2…", "Start the redrive", "Cancel the rest", "Back to the overview", "Details")
     page.get_by_label("Select dead letter 2").check()
     page.get_by_text("Discard…").click()
-    press(page, "Discard the selected")
+    press(page, "Discard selected")
     page.goto("/dead-letters/inventory/4")
     page.get_by_label("Yes: do not call again").check()
-    page.get_by_label("If yes: what it returned").fill("null")
+    page.get_by_label("If yes: the call").fill("null")
     press(page, "Redrive")
     page.goto("/dead-letters/inventory/3")
     edit(page)
 
 
 def act_on_missing_events(page: Page) -> None:
-    press(page, "Now", "Repair…", "Resend them…", "Resend")
+    press(page, "Overview", "Repair…", "Resend them…", "Resend")
     expect(page.get_by_role("status")).to_contain_text("1 event")
     press(page, "Resend other events…")
     page.get_by_label("Ordering keys").fill("k 0\nk1\n")
@@ -173,7 +173,7 @@ def edit(page: Page) -> None:
     page.get_by_role("textbox", name="Body").fill('{"order_id": "k",\n"sku": "ü"}')
     press(page, "Review the changes")
     expect(page.locator(".diff")).to_contain_text('+  "sku": "ü"')
-    press(page, "Save and run it")
+    press(page, "Save and run")
 
 
 @pytest.mark.parametrize(
@@ -195,16 +195,16 @@ def test_every_act_can_be_carried_out_in_the_browser(shop: Shop, options: dict[s
         edit(page)
         press(page, "k5")
         page.get_by_text("Skip…").click()
-        press(page, "Skip it", "Consumers")
+        press(page, "Skip message", "Consumers")
         page.get_by_text("Pause…").click()
-        press(page, "Pause", "Now", "Resume", "Outbox", "Retry now")
+        press(page, "Pause", "Overview", "Resume", "Outbox", "Retry now")
         act_on_missing_events(page)
         press(page, "Limits")
         page.get_by_text("Change…").click()
-        page.get_by_label("Most runs at once").fill("3")
+        page.get_by_label("Maximum concurrent calls").fill("3")
         press(page, "Set the limit", "Reset", "Scheduled")
         page.get_by_text("Cancel…").first.click()
-        press(page, "Cancel it", "order.created")
+        press(page, "Cancel event", "order.created")
         page.get_by_text("Run now…").click()
         press(page, "Run now", "Sign out")
         expect(page.get_by_role("heading")).to_have_text("Sign in")
@@ -263,7 +263,7 @@ def test_a_live_page_follows_pauses_and_says_when_its_numbers_are_old(shop: Shop
         expect(count).to_have_text("4")
         page.context.set_offline(True)
         press_pause()
-        expect(page.get_by_role("alert")).to_contain_text("does not answer")
+        expect(page.get_by_role("alert")).to_contain_text("is not responding")
         page.context.set_offline(False)
         expect(count).to_have_text("5")
         expect(page.locator("nav #dead")).to_have_text("5")
@@ -274,7 +274,7 @@ def test_a_live_page_follows_pauses_and_says_when_its_numbers_are_old(shop: Shop
         press(page, "Sign in again")
         page.get_by_label("Token").fill(OPERATOR)
         press(page, "Sign in")
-        expect(page.get_by_role("heading", level=1)).to_have_text("Keys that wait")
+        expect(page.get_by_role("heading", level=1)).to_have_text("Waiting keys")
 
 
 def test_an_outage_is_shown_and_can_be_tried_now(shop):

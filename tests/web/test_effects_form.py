@@ -8,7 +8,7 @@ LETTER = "/dead-letters/inventory/4"
 def test_a_result_is_never_assumed_and_a_wrong_one_can_be_replaced(shop: Shop) -> None:
     client = shop.client()
     assert 'value="null"' not in client.get(LETTER).text
-    assert "say what the call returned" in client.post(f"{LETTER}/redrive", data={"effect.1": "charge=done:"}).text
+    assert "return value as JSON" in client.post(f"{LETTER}/redrive", data={"effect.1": "charge=done:"}).text
     client.post(f"{LETTER}/redrive", data={"effect.1": "charge=done:", "result.1": "null"})
     shop.shelf.sql("update {s}.dead_letters set state = 'open' where id = 4")  # as when null does not fit result=
     assert 'name="effect.given1" value="charge=done:"' in client.get(LETTER).text

@@ -19,6 +19,6 @@ def test_a_consumer_whose_messages_wait_for_an_outage_does_not_keep_up(shop):
     shelf.sql("update {s}.parked set reason = 'waiting' where id like 'w_'")
     for path in ("/", f"/consumer?consumer={STOCK}"):
         text = shop.client().get(path).text
-        assert "2 messages wait for an outage to end" in text
-        assert "besides 2 messages at no attempt" in text
-        assert "keeps up" not in text
+        assert "2 messages are waiting for an outage to end" in text
+        assert "plus 2 messages delayed by a limit or an outage" in text
+        assert "keeping up" not in text

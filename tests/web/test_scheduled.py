@@ -72,7 +72,7 @@ def test_filters_and_a_search_that_is_cut(busy: Shop, monkeypatch: pytest.Monkey
     first, *_, last = pages(busy, name="last")
     assert (first["scheduled"], first["searched_until"], last["searched_until"]) == ([], "2096-10-02T07:05:40.123Z", None)
     text = busy.client().get("/scheduled?name=last").text
-    assert ("The search has stopped" in text, "Nothing fits" in text) == (True, False)
+    assert ("The search stopped" in text, "No results" in text) == (True, False)
 
 
 @pytest.mark.needs("postgresql")

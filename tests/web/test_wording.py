@@ -17,7 +17,7 @@ def test_the_error_of_a_cause_is_called_an_example_if_there_are_more(shop: Shop)
 
 
 def test_the_old_error_does_not_read_as_a_refusal_of_the_edit(shop: Shop) -> None:
-    assert '<p class="note"><b>It failed with:</b>' in shop.client().get(f"{LETTER}/edit").text
+    assert '<p class="note"><b>The message failed with:</b>' in shop.client().get(f"{LETTER}/edit").text
 
 
 def test_the_order_of_events_does_not_read_as_an_order_in_a_shop(shop: Shop) -> None:
@@ -40,4 +40,4 @@ def test_keys_that_only_wait_for_a_retry_are_no_warning(new_shop: Shop) -> None:
         new_shop.shelf.block(state.encode(), state)
         new_shop.shelf.parked(state, state.encode())
         page = new_shop.client().get("/").text
-        assert ('<b class="warn">' in page) == ('warn" data-name="Keys that wait"' in page) == (state == "held")
+        assert ('<b class="warn">' in page) == ('warn" data-name="Waiting keys"' in page) == (state == "held")

@@ -27,25 +27,26 @@ def app(service: Service, *others: Service, login: Login | None = None, login_ur
     """Returns the dashboard of ``service`` and any ``others``, as an ASGI application to mount.
 
     ``login`` is your application's own login: a function, plain or ``async``, that gets Starlette's ``Request`` and returns a
-    ``User``, or None for a stranger. Strangers get a link to ``login_url``. The tokens of the setting ``web_tokens`` work
-    too. Raises ConfigError if there is neither a login nor a token. Databases and brokers are opened at the first request.
+    ``User``, or None if the visitor is not signed in. Such a visitor gets a link to ``login_url``. The tokens in the
+    ``web_tokens`` setting are also accepted. Raises ConfigError if there is neither a login nor a token. Databases and brokers
+    are opened at the first request.
     """
     tokens = tokens_of(resolve(service).web_tokens)
     if login is None and not tokens:
         raise ConfigError(
-            "the dashboard has no login; give it login=, a function from a request to a bothends.web.User, or "
+            "the dashboard has no login; pass login=, a function that takes a request and returns a bothends.web.User, or "
             "set BOTHENDS_WEB_TOKENS=NAME:operator:SECRET"
         )
     return Dashboard(DashboardBackend(partial(observed, service, *others)), DashboardAuthenticator(tokens, login, login_url))
 
 
 def mount(application: ASGIApp, path: str, dashboard: ASGIApp) -> ASGIApp:
-    """Returns an ASGI application that gives requests below ``path`` to ``dashboard``, and all others to ``application``.
+    """Returns an ASGI application that routes requests below ``path`` to ``dashboard``, and all others to ``application``.
 
-    It is for frameworks that cannot mount. Raises ConfigError unless ``path`` is like ``/events``.
+    Use it with frameworks that cannot mount an ASGI application. Raises ConfigError unless ``path`` has the form ``/events``.
     """
     if not path.startswith("/") or not path.strip("/"):
-        raise ConfigError(f"{path!r} is not a valid path for the dashboard; write one such as '/events'")
+        raise ConfigError(f"{path!r} is not a valid path for the dashboard; use a path such as '/events'")
 
     async def dispatch(scope: Scope, receive: Receive, send: Send) -> None:
         root = scope.get("root_path", "") + path.rstrip("/")

@@ -23,8 +23,9 @@ _SECRET_MIN = 16
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """A person who may use the dashboard. The ``role`` viewer sees everything and changes nothing. An operator may make
-    changes, audited under the ``name``. Raises ConfigError for another role, and for an empty or very long name."""
+    """A person who may use the dashboard. With the ``role`` "viewer", the user has read-only access. An "operator" may
+    also make changes, which are recorded in the audit log under ``name``. Raises ConfigError for any other role, and for an
+    empty or very long name."""
 
     name: str
     role: Literal["viewer", "operator"] = "viewer"
@@ -45,8 +46,8 @@ def tokens_of(setting: str | None) -> dict[str, User]:
         name, role, secret = [*entry.split(":", 2), "", ""][:3]
         if not name or role not in ("viewer", "operator") or len(secret) < _SECRET_MIN or secret in tokens:
             raise ConfigError(
-                f"entry {n} of web_tokens is wrong; write NAME:viewer:SECRET or NAME:operator:SECRET, each with a secret of "
-                f"its own of at least {_SECRET_MIN} characters, as `openssl rand -hex 24` makes"
+                f"entry {n} of web_tokens is invalid; write NAME:viewer:SECRET or NAME:operator:SECRET, each with a unique "
+                f"secret of at least {_SECRET_MIN} characters, such as the output of `openssl rand -hex 24`"
             )
         tokens[secret] = User(name, "operator" if role == "operator" else "viewer")
     return tokens
@@ -78,7 +79,7 @@ class DashboardAuthenticator:
             answer = await answer
         if answer is None or isinstance(answer, User):
             return answer
-        raise ConfigError(f"login= returned a {type(answer).__name__}; return a bothends.web.User, or None for a stranger")
+        raise ConfigError(f"login= returned a {type(answer).__name__}; return a bothends.web.User, or None to deny access")
 
     def session(self, token: str) -> str | None:
         """Returns the cookie of a new session, or None if the token is wrong."""

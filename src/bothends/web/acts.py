@@ -23,7 +23,7 @@ from bothends.web import lost_events as resending
 from bothends.web.backend import DashboardRequestContext
 from bothends.web.bodies import EditedMessageBody, edited
 
-_CHANGED = "has changed since you saw it, perhaps by your first press. Nothing more was done."
+_CHANGED = "has changed since you loaded it, possibly because you submitted twice. This request changed nothing."
 
 
 class OperatorActionResult(NamedTuple):
@@ -39,7 +39,7 @@ class OperatorActionResult(NamedTuple):
 
 
 def start_job(visit: DashboardRequestContext, asked: inputs.NewJob) -> OperatorActionResult:
-    """Starts a redrive job for the dead letters of one cause. Workers carry it out. The same request gets the same job."""
+    """Starts a redrive job for dead letters with the same cause. Workers run the job. A repeated request returns that job."""
     database, name = visit.consumer(asked.consumer)
     wanted = dead_letters.DeadLetterFilter(ids=asked.ids, consumer=name, fingerprint=asked.fingerprint, seen=asked.seen)
     job = database.transact(
@@ -60,28 +60,28 @@ def cancel_job(visit: DashboardRequestContext, asked: inputs.NumberedAct) -> Ope
     views.job(visit, asked)  # raises OperatorTargetNotFound if the job belongs to another application
     database = visit.database(asked.service)
     changed = database.transact(lambda: redrive_jobs.cancel(database.store.admin, asked.id, visit.actor(asked.reason)))
-    message = f"Redrive job {asked.id} {'is cancelled' if changed else 'had ended already'}."
+    message = f"Redrive job {asked.id} {'was cancelled' if changed else 'had already ended'}."
     return OperatorActionResult(message, f"/jobs/{asked.service}/{asked.id}", changed)
 
 
 def hold(visit: DashboardRequestContext, asked: inputs.Hold) -> OperatorActionResult:
-    """Puts a cause on hold: it raises no alert before `until`, and is still counted."""
+    """Puts the dead letters with one cause on hold. They raise no alert before `until`, but are still counted."""
     (database, name), until = visit.consumer(asked.consumer), causes.until_of(asked.until)
     database.transact(lambda: causes.hold(database.store.admin, name, asked.fingerprint, until, visit.actor(asked.reason)))
-    return OperatorActionResult(f"The cause is on hold until {until:%Y-%m-%d}.", "/causes")
+    return OperatorActionResult(f"Dead letters with this cause are on hold until {until:%Y-%m-%d}.", "/causes")
 
 
 def release(visit: DashboardRequestContext, asked: inputs.CauseAct) -> OperatorActionResult:
-    """Ends the hold of a cause."""
+    """Ends the hold on the dead letters with one cause."""
     (database, name), who = visit.consumer(asked.consumer), visit.actor(asked.reason)
     changed = database.transact(lambda: causes.release(database.store.admin, name, asked.fingerprint, who))
-    return OperatorActionResult("The cause is no longer on hold.", "/causes", changed)
+    return OperatorActionResult("Dead letters with this cause are no longer on hold.", "/causes", changed)
 
 
 def redrive(visit: DashboardRequestContext, asked: inputs.Redrive) -> OperatorActionResult:
     """Runs the message of one dead letter again."""
     if empty := [effect for effect in asked.effects if effect.endswith("=done:")]:
-        raise ConfigError(f"{empty[0].removesuffix('=done:')}: say what the call returned, as JSON (null for nothing)")
+        raise ConfigError(f"{empty[0].removesuffix('=done:')}: enter the call's return value as JSON (null if it has none)")
     decisions = {parsed.name: parsed for parsed in map(decision, asked.effects)}
 
     def steps(admin: AdminSteps) -> Steps[tuple[str, bool]]:
@@ -92,7 +92,7 @@ def redrive(visit: DashboardRequestContext, asked: inputs.Redrive) -> OperatorAc
 
 
 def edit(visit: DashboardRequestContext, asked: inputs.Edit) -> OperatorActionResult:
-    """Gives a dead letter another body, and may redrive it. Its id stays, and the audit row has both hashes."""
+    """Replaces a dead letter's body, and optionally redrives it. The id is unchanged, and the audit log records both hashes."""
     database = visit.letters(asked.service, [asked.id])
     who = visit.actor(asked.reason)
     new = edited(visit.console, *database.ask(record_of(database.store.admin, asked.id)), asked.body)
@@ -100,17 +100,17 @@ def edit(visit: DashboardRequestContext, asked: inputs.Edit) -> OperatorActionRe
     def steps(admin: AdminSteps) -> Steps[tuple[str, bool]]:
         changed = yield from dead_letters.edit(admin, asked.id, new.body, who)
         if asked.then == "save":
-            return "has its new body.", changed
+            return "was saved with the new body.", changed
         outcome = yield from redrive_letter(admin, asked.id, who)
-        return f"has its new body, and is {outcome.replace('_', ' ')}.", True
+        return f"was saved with the new body, and is {outcome.replace('_', ' ')}.", True
 
     return _with_diff(new, asked.then, lambda: _on_letter(visit, asked, steps))
 
 
 def _with_diff(new: EditedMessageBody, then: str, change: Callable[[], OperatorActionResult]) -> OperatorActionResult:
     if then != "preview" and new.problem is not None:
-        raise OperatorCommandRefused(f"with this body the message cannot be read: {new.problem}; correct it")
-    done = OperatorActionResult("Nothing is changed yet.", None, False) if then == "preview" else change()
+        raise OperatorCommandRefused(f"the consumer cannot read the new body: {new.problem}; correct the body")
+    done = OperatorActionResult("Nothing has been changed yet.", None, False) if then == "preview" else change()
     return done._replace(diff=new.diff, problem=new.problem)
 
 
@@ -131,7 +131,7 @@ def _on_letter(
 
 
 def discard(visit: DashboardRequestContext, asked: inputs.Discard) -> OperatorActionResult:
-    """Closes dead letters, all or none: their messages are not handled, and keys that they held go on."""
+    """Discards dead letters in one transaction. Their messages are not handled, and the keys that they held are released."""
     if not (ids := sorted(set(asked.ids))):
         raise ConfigError("no dead letter is selected; select at least one")
     database = visit.letters(asked.service, ids)
@@ -144,26 +144,26 @@ def discard(visit: DashboardRequestContext, asked: inputs.Discard) -> OperatorAc
 
     changed = database.transact(steps) > 0
     page = f"/dead-letters/{asked.service}/{ids[0]}" if len(ids) == 1 else "/causes"
-    return OperatorActionResult(f"{amount(len(ids), 'dead letter is', 'dead letters are')} discarded.", page, changed)
+    return OperatorActionResult(f"{amount(len(ids), 'dead letter was', 'dead letters were')} discarded.", page, changed)
 
 
 def retry_key(visit: DashboardRequestContext, asked: inputs.KeyAct) -> OperatorActionResult:
-    """Tries the key's first message now. If a dead letter holds the key, that is redriven."""
+    """Retries the key's first message now. If a dead letter holds the key, the dead letter is redriven."""
     return _on_key(visit, asked, keys.retry)
 
 
 def skip_key(visit: DashboardRequestContext, asked: inputs.KeyAct) -> OperatorActionResult:
-    """Leaves the key's failed first message as a dead letter, and goes on with the next."""
+    """Keeps the key's failed first message as a dead letter, and continues with the next message."""
     receiver = keys.receiver_of(visit.console, visit.consumer(asked.consumer)[1])
     return _on_key(visit, asked, partial(keys.skip, receiver=receiver))
 
 
 def replace_key(visit: DashboardRequestContext, asked: inputs.Replace) -> OperatorActionResult:
-    """Gives the key's first message another body, and tries it now."""
+    """Replaces the body of the key's first message, and retries the message now."""
     database, name = visit.consumer(asked.consumer)
     record = database.ask(keys.record_of_head(database.store.admin, name, parse(asked.key), topic=asked.topic))
     if record is None:
-        raise OperatorCommandRefused("no message waits behind this key; retry the key to let it go on")
+        raise OperatorCommandRefused("no message is waiting for this key; retry the key to release it")
     new = edited(visit.console, name, record, asked.body)
     return _with_diff(new, asked.then, lambda: _on_key(visit, asked, partial(keys.replace, body=new.body)))
 
@@ -176,7 +176,7 @@ def _on_key(visit: DashboardRequestContext, asked: inputs.KeyAct, steps: Callabl
         try:
             now = yield from keys.show(admin, name, key, topic=asked.topic, limit=1, lock=True)
         except OperatorTargetNotFound:
-            return OperatorActionResult("This key does not wait any more.", "/keys", False)
+            return OperatorActionResult("This key is no longer waiting.", "/keys", False)
         if asked.version and asked.version != views.key_version(now):
             return OperatorActionResult(f"This key {_CHANGED}", "/keys", False)
         outcome_text = yield from steps(admin, name, key, actor=visit.actor(asked.reason), topic=asked.topic)
@@ -191,7 +191,7 @@ def pause(visit: DashboardRequestContext, asked: inputs.ConsumerAct) -> Operator
 
 
 def resume(visit: DashboardRequestContext, asked: inputs.ConsumerAct) -> OperatorActionResult:
-    """Lets a paused consumer go on."""
+    """Resumes a paused consumer."""
     return _set_paused(visit, asked, paused=False)
 
 
@@ -203,35 +203,35 @@ def _set_paused(visit: DashboardRequestContext, asked: inputs.ConsumerAct, *, pa
 
 
 def repair_outbox(visit: DashboardRequestContext, asked: inputs.OutboxAct) -> OperatorActionResult:
-    """Asks the relay to retry, skip or discard an event that the broker has refused. `id` is its `seq`."""
+    """Asks the relay to retry, skip or discard an event that the broker has rejected. `id` is its `seq`."""
     database = visit.database(asked.service)
     who = visit.actor(asked.reason)
     try:
         changed = database.transact(lambda: outbox.request(database.store.admin, asked.id, asked.what, who))
     except OperatorTargetNotFound:
-        return OperatorActionResult(f"Event {asked.id} does not wait any more.", "/outbox", False)
+        return OperatorActionResult(f"Event {asked.id} is no longer waiting.", "/outbox", False)
     return OperatorActionResult(f"A relay will {asked.what} event {asked.id}.", "/outbox", changed)
 
 
 def resend(visit: DashboardRequestContext, asked: inputs.ResendAct) -> OperatorActionResult:
-    """Publishes kept events again, as `GET /api/resend` has shown. `problem` names the ids and manifests that are not kept.
+    """Resends the retained events that `GET /api/resend` has selected. `problem` lists ids and manifests that are not retained.
 
-    Above a limit the answer is 409, with the `command` that does the same.
+    If the resend is too large for a request, the response has status 409 and contains the equivalent `command`.
     """
     if (report := resending.send(visit, asked)) is None:
         return OperatorActionResult(
-            "This service has had a resend since your dry run, perhaps by your first press. Nothing more was done.",
+            "This service has resent events since your dry run, possibly because you submitted twice. Nothing more was sent.",
             "/audit",
             False,
         )
     manifests = sum(topic["manifests"] for topic in report["topics"])
     not_kept = ", ".join(report["not_kept"])
-    message = f"Added to the outbox, for its relays: {amount(report['events'], 'event')} and {amount(manifests, 'manifest')}."
-    return OperatorActionResult(message, "/missing", problem=f"not kept: {not_kept}" if not_kept else None)
+    message = f"Added to the outbox to be resent: {amount(report['events'], 'event')} and {amount(manifests, 'manifest')}."
+    return OperatorActionResult(message, "/missing", problem=f"not retained: {not_kept}" if not_kept else None)
 
 
 def dismiss(visit: DashboardRequestContext, asked: inputs.Dismiss) -> OperatorActionResult:
-    """Gives up a consumer's missing events and manifests, and expects no more manifests of sources that are silent."""
+    """Stops reporting a consumer's missing events and manifests, and stops expecting manifests from inactive sources."""
     database, name = visit.consumer(asked.consumer)
     admin = database.store.admin
 
@@ -239,11 +239,11 @@ def dismiss(visit: DashboardRequestContext, asked: inputs.Dismiss) -> OperatorAc
         row = yield from consumer_row(admin, name)
         now = yield from missing_events.verification(admin, name, row.topics, visit.console.declared(name))
         if asked.version and asked.version != views.missing_version(now["verified"]):
-            return OperatorActionResult(f"What {name} misses {_CHANGED}", "/missing", False)
+            return OperatorActionResult(f"The list of missing events for {name} {_CHANGED}", "/missing", False)
         counts = yield from missing_events.dismiss(admin, name, visit.actor(asked.reason))
         return OperatorActionResult(
             f"Dismissed: {amount(counts['events'], 'event')}, {amount(counts['manifests'], 'manifest')}, "
-            f"{amount(counts['silent_sources'], 'silent source')}.",
+            f"{amount(counts['silent_sources'], 'inactive source')}.",
             "/missing",
             any(counts.values()),
         )

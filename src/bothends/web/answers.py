@@ -85,7 +85,7 @@ class Running(TypedDict):
 
 
 class Consumer(ConsumerStatus):
-    """A consumer or job, as in `bothends status`. `lag_per_s` is how fast its lag grows, or null without a trend."""
+    """A consumer or job, as in `bothends status`. `lag_per_s` is the growth rate of its lag, or null if that is unknown."""
 
     lag_per_s: float | None
 

@@ -30,12 +30,13 @@ from bothends.features.wiring import status_hooks
 from bothends.service.application import LoadedApplication
 from bothends.web.access import User
 from bothends.web.answers import StatusWithTrends
+from bothends.web.menu import find_unused_pages
 
 T = TypeVar("T")
 QUERY_S = 5.0
 FRESH_S = 2.0
 THREADS, _WAITING_MAX = 4, 64
-BUSY = "too many requests wait for the database; try again in a moment"
+BUSY = "too many requests are waiting for the database; try again in a moment"
 
 
 class DashboardBackend:
@@ -53,6 +54,7 @@ class DashboardBackend:
         self._history = forecasting.StatusHistory()
         self._changes = 0
         self._read: tuple[float, int, StatusWithTrends] | None = None
+        self._menu: tuple[StatusWithTrends, frozenset[str]] | None = None
         self._close = weakref.finalize(self, _close, self._idle)  # a mounted application is not told when its host ends
 
     async def run(self, work: Callable[[AdminSession], T]) -> T:
@@ -106,6 +108,13 @@ class DashboardBackend:
             "totals": totals | {"missing": None if away else count_missing(numbers["consumers"])},
             "curves": {name: self._history.curve(name) for name in totals},
         }
+
+    def unused_pages(self, console: AdminSession, numbers: StatusWithTrends) -> frozenset[str]:
+        """Returns the paths that the menu leaves out. The result is cached for as long as the status ``numbers`` is."""
+        menu = self._menu
+        if menu is None or menu[0] is not numbers:
+            menu = self._menu = numbers, find_unused_pages(console, numbers)
+        return menu[1]
 
     def changed(self) -> None:
         self._changes += 1
@@ -168,5 +177,5 @@ class DashboardRequestContext:
         another application."""
         database = self.database(service)
         if not all(self.owns(database, name) for name in set(database.ask(owners(database.store.admin, ids)).values())):
-            raise OperatorTargetNotFound("this dead letter belongs to another application; open the dashboard of that one")
+            raise OperatorTargetNotFound("this dead letter belongs to another application; open that application's dashboard")
         return database

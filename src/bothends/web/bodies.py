@@ -67,7 +67,7 @@ def edited(console: AdminSession, consumer: str, record: Record, typed: str) -> 
     after = indented(typed.encode())
     if before is None:
         raise OperatorCommandRefused(
-            "this body is too large, hidden or not text; replace it with `bothends dead edit ID --body FILE`"
+            "this body is too large, redacted or not text; replace it with `bothends dead edit ID --body FILE`"
         )
     if not typed.strip() and before.strip():
         return EditedMessageBody(None, [], "the new body is empty")

@@ -103,7 +103,7 @@ class Dashboard:
         if route.method == "POST":
             _check_origin(request, api=api)
             if user.role != "operator":
-                raise HTTPException(403, f"a viewer cannot change anything; ask for the role of an operator for {user.name}")
+                raise HTTPException(403, f"a viewer cannot change anything; ask for the operator role for {user.name}")
         values = await inputs.values_of(request, api=api) | request.path_params
         if "bothends.csrf_token" in request.scope:
             values.pop(_CSRF, None)
@@ -132,7 +132,11 @@ class Dashboard:
         self, request: Request, visit: DashboardRequestContext, route: DashboardRoute, asked: inputs.Input, data: dict[str, Any]
     ) -> Response:
         message = "" if "hx-request" in request.headers else unquote(request.cookies.get(_MESSAGE_COOKIE, ""))
-        response = self._html(request, route.template, 200, it=data, asked=asked, status=visit.status(), said=message)
+        status = visit.status()
+        unused = self.backend.unused_pages(visit.console, status)
+        response = self._html(
+            request, route.template, 200, it=data, asked=asked, status=status, unused_pages=unused, said=message
+        )
         if message:
             response.delete_cookie(_MESSAGE_COOKIE, _root(request) or "/")
         return response
@@ -148,6 +152,7 @@ class Dashboard:
                 "user": user,
                 "may_act": user is not None and user.role == "operator",
                 "status": None,
+                "unused_pages": (),
                 "said": "",
                 "here": quote(_path(request)) + (f"?{query}" if query else ""),
                 "csrf_field": Markup('<input type="hidden" name="{}" value="{}">').format(_CSRF, token) if token else "",
@@ -202,7 +207,7 @@ class Dashboard:
     async def _unknown(self, request: Request) -> Response:
         await self._user(request)
         if allowed := [route.method for route in ROUTES if routing.compile_path(route.path)[0].match(_path(request))]:
-            raise HTTPException(405, f"this address does not take {request.method}; use {allowed[0]}", {"allow": allowed[0]})
+            raise HTTPException(405, f"this address does not accept {request.method}; use {allowed[0]}", {"allow": allowed[0]})
         raise HTTPException(404, "there is no such page; check the address")
 
 
@@ -221,7 +226,7 @@ def _check_origin(request: Request, *, api: bool) -> None:
         raise HTTPException(
             403,
             "this request did not come from the dashboard's own pages, so nothing was changed; if it "
-            "did, use HTTPS, or let your proxy pass on the Host header",
+            "did, use HTTPS, or configure your proxy to forward the Host header",
         )
 
 
@@ -237,10 +242,13 @@ def _status_and_message(error: Exception) -> tuple[int, str]:
         return _CODES.get(type(error), 503 if away else 400), str(error)
     _log.error("request_failed", exc_info=error)
     if sqlstate_of(error) == "42501":  # insufficient privilege
-        return 500, "the dashboard's role lacks a right in the database; `bothends schema sql --grants relay=ROLE` prints them"
+        return (
+            500,
+            "the dashboard's database role lacks a privilege; `bothends schema sql --grants relay=ROLE` prints the grants",
+        )
     if fault_of(error) not in (None, DatabaseErrorKind.OTHER):
-        return 503, "the database does not answer; try again in a moment"
-    return 500, "the dashboard has failed; its log has the details"
+        return 503, "the database is not responding; try again in a moment"
+    return 500, "the dashboard had an internal error; see its log output for details"
 
 
 def _data(request: Request, route: DashboardRoute, data: dict[str, Any]) -> Response:

@@ -71,7 +71,7 @@ class SyncDashboardAdapter:
             except StopIteration:
                 content = b"".join(message["body"] for message in sent[1:])
                 return ReplayableResponse(sent[0]["status"], sent[0]["headers"], content)
-        raise RuntimeError("the dashboard has waited for an event loop, and has none here; please report this")
+        raise RuntimeError("the dashboard tried to use an event loop in a synchronous request; please report this bug")
 
 
 class _PreauthenticatedAccess(DashboardAuthenticator):

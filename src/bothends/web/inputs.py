@@ -22,14 +22,14 @@ _NO_NUL = r"^[^\x00]*$"
 Name = Annotated[str, Meta(min_length=1, max_length=1000, pattern=_NO_NUL)]
 Text = Annotated[str, Meta(max_length=1000, pattern=_NO_NUL)]
 Number = Annotated[int, Meta(ge=0, le=2**63 - 1)]
-Ids = Annotated[list[Number], Meta(max_length=IDS_MAX, description="Numbers of dead letters.")]
-Reason = Annotated[Text, Meta(description="Why; kept in the audit row.")]
+Ids = Annotated[list[Number], Meta(max_length=IDS_MAX, description="Dead letter ids.")]
+Reason = Annotated[Text, Meta(description="The reason for the action. It is stored in the audit log.")]
 Key = Annotated[str, Meta(max_length=10_000, description="Text, or base64:... for bytes that are not text.")]
 Limit = Annotated[int, Meta(ge=1, le=IDS_MAX)]
-Version = Annotated[Text, Meta(description="The `version` that you saw. If it has changed since, nothing is done.")]
+Version = Annotated[Text, Meta(description="The `version` that you last read. If it has changed, nothing is done.")]
 Time = Annotated[Name, Meta(description="A time with its zone, or a duration before now such as 2h.")]
 DueTime = Annotated[Name, Meta(description="A time with its zone, or a duration from now such as 2h.")]
-Body = Annotated[str, Meta(description="The new body. Leave `[redacted N]` as it is, to keep the hidden value.")]
+Body = Annotated[str, Meta(description="The new body. Leave `[redacted N]` unchanged to keep the hidden value.")]
 
 
 class Input(Struct, forbid_unknown_fields=True):
@@ -45,7 +45,7 @@ class Cause(OneConsumer):
 
 
 class DeadLetterListQuery(Cause):
-    after: Annotated[Name, Meta(description="`next` of the page before.")] | None = None
+    after: Annotated[Name, Meta(description="The `next` value of the previous page.")] | None = None
     limit: Limit = 25
 
 
@@ -74,7 +74,7 @@ class OrderingKeyInput(OneConsumer):
 
 class AuditLogQueryInput(Input):
     service: Name | None = None
-    before: Annotated[Number, Meta(description="`next` of the page before.")] | None = None
+    before: Annotated[Number, Meta(description="The `next` value of the previous page.")] | None = None
     limit: Limit = 200
 
 
@@ -82,8 +82,8 @@ class ScheduledPage(Input):
     since: DueTime | None = None
     until: DueTime | None = None
     key: Key | None = None
-    name: Annotated[Name, Meta(description="A type of event, a task or a timer.")] | None = None
-    after: Annotated[str, Meta(max_length=10_000, description="`next` of the page before.")] | None = None
+    name: Annotated[Name, Meta(description="An event type, a task name or a timer name.")] | None = None
+    after: Annotated[str, Meta(max_length=10_000, description="The `next` value of the previous page.")] | None = None
     limit: Limit = 50
 
 
@@ -108,14 +108,14 @@ class CauseAct(Cause):
 
 
 class Hold(Cause):
-    until: Annotated[Name, Meta(description="A date, a time with its zone, or a length such as 3d.")]
+    until: Annotated[Name, Meta(description="A date, a time with its zone, or a duration such as 3d.")]
     reason: Reason
 
 
 class NewJob(Selection, kw_only=True):
-    seen: Annotated[Name, Meta(description="From `GET /api/redrive`. Later dead letters are left out.")]
-    count: Annotated[int, Meta(ge=1, le=JOB_MAX, description="The number that you confirm. No more are redriven.")]
-    rate: Annotated[float, Meta(ge=0.001, le=10_000, description="At most so many per second.")] | None = None
+    seen: Annotated[Name, Meta(description="The value from `GET /api/redrive`. Newer dead letters are not included.")]
+    count: Annotated[int, Meta(ge=1, le=JOB_MAX, description="The maximum number of dead letters to redrive.")]
+    rate: Annotated[float, Meta(ge=0.001, le=10_000, description="The maximum number of messages per second.")] | None = None
     stop_after_failures: Annotated[int, Meta(ge=1, le=JOB_MAX)] | None = None
     reason: Reason = ""
 
@@ -130,7 +130,7 @@ class Redrive(NumberedAct):
         list[Name],
         Meta(
             max_length=100,
-            description=("For outside calls with an unknown outcome: NAME=not-done, NAME=repeat or NAME=done:JSON."),
+            description=("For external calls with an unknown outcome: NAME=not-done, NAME=repeat or NAME=done:JSON."),
         ),
     ] = msgspec.field(default_factory=list)
 
@@ -166,18 +166,18 @@ class Dismiss(ConsumerAct):
 
 
 class Resend(Input):
-    service: Annotated[Name, Meta(description="The events' publisher; needed if there are several.")] | None = None
+    service: Annotated[Name, Meta(description="The publishing service. Required if there are several.")] | None = None
     topic: Name | None = None
     since: Time | None = None
     until: Time | None = None
     keys: Annotated[list[Key], Meta(max_length=NAMED_MAX)] = msgspec.field(default_factory=list)
     event_ids: Annotated[list[Name], Meta(max_length=NAMED_MAX)] = msgspec.field(default_factory=list)
-    manifests: Annotated[Name, Meta(description="Numbers of manifests of `topic`, such as 5-7,9.")] | None = None
-    consumers: Annotated[list[Name], Meta(max_length=NAMED_MAX, description="Full names. Others drop the copies.")] = (
-        msgspec.field(default_factory=list)
-    )
+    manifests: Annotated[Name, Meta(description="Manifest numbers for `topic`, such as 5-7,9.")] | None = None
+    consumers: Annotated[
+        list[Name], Meta(max_length=NAMED_MAX, description="Full consumer names. Other consumers ignore the resent events.")
+    ] = msgspec.field(default_factory=list)
     all_consumers: bool = False
-    rate: Annotated[float, Meta(ge=1, le=1_000_000, description="At most so many per second.")] = RATE
+    rate: Annotated[float, Meta(ge=1, le=1_000_000, description="The maximum number of messages per second.")] = RATE
 
 
 class ResendForm(Resend):
@@ -185,7 +185,7 @@ class ResendForm(Resend):
 
 
 class ResendAct(Resend, kw_only=True):
-    seen: Annotated[Name, Meta(description="From `GET /api/resend`. Durations count back from that moment.")]
+    seen: Annotated[Name, Meta(description="The value from `GET /api/resend`. Durations count back from that moment.")]
     reason: Reason = ""
 
 
@@ -200,7 +200,7 @@ async def values_of(request: Request, *, api: bool) -> dict[str, Any]:
     async for part in request.stream():
         body += part
         if len(body) > REQUEST_MAX:
-            raise HTTPException(413, "the request is larger than 1 MB; `bothends dead edit` takes larger bodies")
+            raise HTTPException(413, "the request is larger than 1 MB; `bothends dead edit` accepts larger bodies")
     try:
         return msgspec.json.decode(body or b"{}", type=dict[str, Any]) if api else _form(bytes(body))
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:

@@ -98,7 +98,7 @@ def send(visit: DashboardRequestContext, asked: inputs.ResendAct) -> dict[str, A
     """Resends the events that the dry run ``asked.seen`` has shown, and returns the report. Returns None, and sends nothing, if
     the service has had a resend since. Raises ResendTooLarge if the resend is too large for a request."""
     if not re.fullmatch(r"[0-9]{1,18}\.[0-9]{1,13}", asked.seen):
-        raise ConfigError("seen is not that of a dry run; take it from `GET /api/resend`")
+        raise ConfigError("seen does not identify a dry run; use the value from `GET /api/resend`")
     options = _parse_options(asked)
     database = _database(visit, asked)
     seen = _ResendDryRunCutoff(*map(int, asked.seen.split(".")))
@@ -119,7 +119,7 @@ def send(visit: DashboardRequestContext, asked: inputs.ResendAct) -> dict[str, A
             _within(CUT_OFF_S, database, sent, work)
         except TooSlow as error:
             visit.backend.changed()
-            why = f"it was stopped after {CUT_OFF_S:g} s, with {count:,} of {report['events']:,} events sent"
+            why = f"the resend was stopped after {CUT_OFF_S:g} s, with {count:,} of {report['events']:,} events sent"
             raise ResendTooLarge(why, command) from error
     return report
 
@@ -132,7 +132,7 @@ def _parse_options(asked: inputs.Resend) -> ResendDeliveryOptions:
 
 def _database(visit: DashboardRequestContext, asked: inputs.Resend) -> AdminDatabase:
     if asked.service is None and len(visit.console.app.services) > 1:
-        raise ConfigError("the application has several services; name the one that has published the events")
+        raise ConfigError("the application has several services; specify the service that published the events")
     return visit.console.databases(asked.service)[0]
 
 
@@ -174,7 +174,7 @@ def _select_events(
     def searched(more: int) -> None:
         nonlocal count
         if (count := count + more) > SEARCHED_MAX:
-            raise ResendTooLarge(f"more than {SEARCHED_MAX:,} kept events would have to be searched", command)
+            raise ResendTooLarge(f"more than {SEARCHED_MAX:,} retained events would have to be searched", command)
 
     request = resend_request.OperatorResendInput(
         asked.service,
@@ -188,7 +188,7 @@ def _select_events(
     try:
         [(_, selection)] = _within(database.limit_s, database, searched, partial(resend_request.find, visit.console, request))
     except TooSlow as error:
-        raise ResendTooLarge(f"the search has taken more than {database.limit_s:g} s", command) from error
+        raise ResendTooLarge(f"the search took more than {database.limit_s:g} s", command) from error
     with closing(selection):
         yield selection
 
@@ -196,10 +196,13 @@ def _select_events(
 def _check_size(report: dict[str, Any], options: ResendDeliveryOptions, command: str) -> None:
     count = report["events"] + sum(topic["manifests"] for topic in report["topics"])
     if count > SENT_MAX:
-        raise ResendTooLarge(f"these are {count:,} events and manifests, and the dashboard sends at most {SENT_MAX:,}", command)
+        raise ResendTooLarge(
+            f"the selection has {count:,} events and manifests, and the dashboard sends at most {SENT_MAX:,}", command
+        )
     if count / options.rate > SENDING_S:
         raise ResendTooLarge(
-            f"at this rate it takes {math.ceil(count / options.rate)} s, and the dashboard sends for at most {SENDING_S:g} s",
+            f"at this rate the resend takes {math.ceil(count / options.rate)} s, "
+            f"and the dashboard sends for at most {SENDING_S:g} s",
             command,
         )
 
@@ -214,7 +217,7 @@ def _within(
     def timed(count: int) -> None:
         step(count)
         if time.monotonic() > end:
-            raise TooSlow(f"it has taken more than {limit_s:g} s")
+            raise TooSlow(f"the operation took more than {limit_s:g} s")
 
     def steps() -> Steps[T]:
         yield from ()

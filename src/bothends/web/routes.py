@@ -109,12 +109,12 @@ ROUTES = [
     DashboardRoute("GET", "/api/openapi.json", document, "json"),
 ]
 _ERRORS = {
-    "400": "A value is wrong.",
-    "401": "The token is missing or wrong.",
-    "403": "A viewer has asked for a change, or another site has.",
-    "404": "It does not exist.",
-    "409": "It would break a guarantee, or is too large for a request.",
-    "503": "A database or broker does not answer in time.",
+    "400": "A value is invalid.",
+    "401": "The token is missing or invalid.",
+    "403": "A change was requested by a viewer, or from another site.",
+    "404": "The requested item does not exist.",
+    "409": "The action would break a guarantee, or is too large for one request.",
+    "503": "A database or broker did not respond in time.",
 }
 
 
@@ -160,7 +160,7 @@ def _operation(route: DashboardRoute, answer: dict[str, Any]) -> dict[str, Any]:
             if route.method == "GET" or name in in_path
         ],
         "responses": {
-            "200": {"description": "Done.", "content": _json(answer) if route.format == "json" else text},
+            "200": {"description": "Success.", "content": _json(answer) if route.format == "json" else text},
             **{code: {"$ref": f"#/components/responses/{code}"} for code in _ERRORS},
         },
     }

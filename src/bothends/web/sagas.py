@@ -23,7 +23,7 @@ _RANKS = {"unstarted": -1, "finished": 1, "undoing": 2, "aborted": 3}
 
 
 class SagaPhase(TypedDict):
-    """`phase` has the types that its instances wait for, or else their status."""
+    """`phase` contains the message types that the instances are waiting for, or their status if they are not waiting."""
 
     phase: str
     instances: int
@@ -46,7 +46,7 @@ class ListedInstance(TypedDict):
 
 
 class SagaOverview(TypedDict):
-    """`edges` come from `sampled` instances. `capped` names the counts that have stopped at a limit."""
+    """`edges` come from `sampled` instances. `capped` lists the counts that are lower bounds."""
 
     saga: str
     open: int
@@ -83,7 +83,7 @@ class SagaEntry(TypedDict):
 
 
 class SagaInstance(TypedDict):
-    """If `timeline_full`, entries after the first may have been dropped."""
+    """If `timeline_full` is true, entries after the first may have been dropped."""
 
     saga: str
     key: str
@@ -102,7 +102,7 @@ class SagaInstance(TypedDict):
 class SagaListQuery(inputs.Input):
     saga: inputs.Name | None = None
     show: operations.Selection = "open"
-    after: Annotated[str, Meta(max_length=10_000, description="`next` of the page before. Give its `saga` too.")] = ""
+    after: Annotated[str, Meta(max_length=10_000, description="The `next` value of the previous page. Also pass `saga`.")] = ""
     limit: inputs.Limit = 25
 
 
@@ -114,7 +114,8 @@ class SagaInstanceKeyInput(inputs.Input):
 def sagas(visit: DashboardRequestContext, asked: SagaListQuery) -> Sagas:
     """Each saga's phases, with the number of instances in each, and a page of its instances in the order of their keys.
 
-    Edges come from the timelines of at most 100 open and 100 closed instances. `show=stuck` finds the latest 10,000.
+    Edges come from the timelines of at most 100 open and 100 closed instances. `show=stuck` covers only the 10,000 most
+    recently stuck instances.
     """
     return {"sagas": [_overview(*saga, asked) for saga in _find(visit, asked.saga)], "away": visit.away()}
 
@@ -134,7 +135,7 @@ def _find(visit: DashboardRequestContext, name: str | None) -> Iterator[tuple[Ad
     if name is not None:
         service, full = console.consumer(name)
         if (declared := console.declared(full)) is not None and declared.saga is None:
-            raise OperatorTargetNotFound(f"{full} is no saga; leave out `saga` to see all")
+            raise OperatorTargetNotFound(f"{full} is not a saga; omit `saga` to list all sagas")
         row = console.recorded(service, full)
         yield console.database(service), full, row.id if row else 0
         return

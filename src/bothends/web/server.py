@@ -62,11 +62,11 @@ def _listen(host: str, port: int, *, anywhere: bool) -> socket.socket:
         if not anywhere and not ipaddress.ip_address(address[0]).is_loopback:
             raise ConfigError(
                 f"other machines can reach {host}, and no login is configured; set "
-                f"BOTHENDS_WEB_TOKENS=NAME:operator:SECRET, or leave out --host"
+                f"BOTHENDS_WEB_TOKENS=NAME:operator:SECRET, or omit --host"
             )
         listener = socket.create_server(address, family=family)
     except (OSError, UnicodeError) as error:
-        raise ConfigError(f"cannot listen on {host}, port {port}: {error}; give another --host or --port") from error
+        raise ConfigError(f"cannot listen on {host}, port {port}: {error}; use a different --host or --port") from error
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # else a short answer waits 40 ms behind its headers
     return listener
 

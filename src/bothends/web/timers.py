@@ -22,9 +22,9 @@ _NAME_MAX = 60
 
 
 def scheduled(visit: DashboardRequestContext, asked: inputs.ScheduledPage) -> dict[str, Any]:
-    """Timers and delayed events, the first one due first.
+    """Timers and delayed events, ordered by due time.
 
-    One request searches about 100,000 of them. So a short or empty page can have a `next`: go on until that is null.
+    One request searches about 100,000 entries, so even a short or empty page can have a `next`. Continue until `next` is null.
     """
     search = ScheduledEventFilter(asked.since, asked.until, parse(asked.key) if asked.key else None, asked.name)
     where = admin_scheduled.places(visit.console, visit.databases())
@@ -44,7 +44,7 @@ def scheduled_event(visit: DashboardRequestContext, asked: inputs.ScheduledEvent
     """One timer or delayed event, with its headers and body."""
     if (event := _find(visit, asked)) is None:
         raise OperatorTargetNotFound(
-            "this is not scheduled: it may have been published or cancelled; search for its id to see which"
+            "this event is not scheduled: it may have been published or cancelled; search for its id to see which"
         )
     [row] = admin_scheduled.described([event])
     body, headers = admin_scheduled.content_of(event)
@@ -53,12 +53,12 @@ def scheduled_event(visit: DashboardRequestContext, asked: inputs.ScheduledEvent
 
 
 def cancel_scheduled(visit: DashboardRequestContext, asked: inputs.ScheduledAct) -> OperatorActionResult:
-    """Cancels a timer or delayed event. `changed` is true only if it will never be published; else `said` has the reason."""
+    """Cancels a timer or delayed event. `changed` is true only if it will never be published. Otherwise, see `said`."""
     return _steer(visit, asked, scheduled_actions.cancel if asked.version else scheduled_actions.cancel_all)
 
 
 def run_scheduled(visit: DashboardRequestContext, asked: inputs.ScheduledAct) -> OperatorActionResult:
-    """Publishes a timer's or delayed event now, and not at its time."""
+    """Publishes a timer's event or a delayed event now instead of at its scheduled time."""
     return _steer(visit, asked, scheduled_actions.run_now)
 
 

@@ -42,13 +42,13 @@ def status(visit: DashboardRequestContext, _: inputs.Input) -> Data:
 
 
 def health(visit: DashboardRequestContext, _: inputs.Input) -> answers.Health:
-    """What needs attention now, each with its fix."""
+    """The problems that need attention now, each with its fix."""
     findings = visit.status()["findings"]
     return {"ok": not findings, "findings": findings}
 
 
 def causes(visit: DashboardRequestContext, asked: inputs.DashboardListInput) -> Data:
-    """Open dead letters by cause, the largest first, and the latest redrive jobs."""
+    """Open dead letters grouped by cause, largest group first, and the latest redrive jobs."""
     rows = list[Data]()
     jobs = list[Data]()
     for database, name in _places(visit, asked.consumer):
@@ -86,7 +86,7 @@ def _cause(visit: DashboardRequestContext, asked: inputs.Cause) -> tuple[AdminDa
 
 
 def letters(visit: DashboardRequestContext, asked: inputs.DeadLetterListQuery) -> Data:
-    """One cause, and one page of its open dead letters, the oldest first. `cause` is null if none is left."""
+    """One page of the open dead letters with the same cause, oldest first. `cause` is null if no dead letter is left."""
     database, name, cause = _cause(visit, asked)
     wanted = DeadLetterFilter(consumer=name, fingerprint=asked.fingerprint)
     admin = database.store.admin
@@ -99,15 +99,16 @@ def letters(visit: DashboardRequestContext, asked: inputs.DeadLetterListQuery) -
 
 
 def export(visit: DashboardRequestContext, asked: inputs.Cause) -> Data:
-    """The 10,000 oldest open dead letters of one cause as CSV, without bodies."""
+    """The 10,000 oldest open dead letters with one cause, as CSV, without bodies."""
     return letters(visit, inputs.DeadLetterListQuery(asked.consumer, asked.fingerprint, limit=dead_letters.LIST_MAX))
 
 
 def redrive_plan(visit: DashboardRequestContext, asked: inputs.Selection) -> Data:
-    """What a redrive of one cause would do. Give `seen` and `count` to `POST /api/jobs`.
+    """A preview of redriving the dead letters with one cause. Pass `seen` and `count` to `POST /api/jobs`.
 
-    Of the oldest 500, `overtaken` would run after later events of their key (`unsure` of them: perhaps), and `ready` would not.
-    The others would not run: they are `refused`, `needless` (handled or waiting already), or requests that have `expired`.
+    The oldest 500 dead letters are checked. `ready` lists those that would run in order. `overtaken` counts those that would
+    run after newer events with the same key, and `unsure` is how many of these cases are uncertain. The others would not run:
+    they are `refused`, `needless` (already handled or waiting), or requests that have `expired`.
     """
     database, _ = visit.consumer(asked.consumer)
     admin = database.store.admin
@@ -135,12 +136,12 @@ def job(visit: DashboardRequestContext, asked: inputs.DashboardItemIdInput) -> D
     database = visit.database(asked.service)
     details = database.ask(redrive_jobs.job(database.store.admin, asked.id))
     if not all(visit.owns(database, name) for name in details["consumers"]):
-        raise OperatorTargetNotFound("this redrive job belongs to another application; open the dashboard of that one")
+        raise OperatorTargetNotFound("this redrive job belongs to another application; open that application's dashboard")
     return {"service": asked.service, **details}
 
 
 def letter(visit: DashboardRequestContext, asked: inputs.DashboardItemIdInput) -> Data:
-    """Everything about one dead letter: body, headers, failed attempts, outside calls, and the life of its message."""
+    """Everything about one dead letter: body, headers, failed attempts, external calls, and the history of its message."""
     database = visit.letters(asked.service, [asked.id])
     redactor = visit.console.app.redactor
     admin = database.store.admin
@@ -183,7 +184,9 @@ def _life(visit: DashboardRequestContext, event_id: str, notes: list[str]) -> li
         try:
             rows = database.ask(trace.trace(database.store.admin, event_id)) + traced(visit.console, database, event_id)
         except TooSlow:
-            notes.append(f"the database of {database.name} was too slow; `bothends trace` waits longer")
+            notes.append(
+                f"the database of {database.name} did not respond in time; use `bothends trace`, which has a longer timeout"
+            )
             continue
         history += [
             {"service": database.name, **row} for row in rows if "consumer" not in row or visit.owns(database, row["consumer"])
@@ -192,7 +195,7 @@ def _life(visit: DashboardRequestContext, event_id: str, notes: list[str]) -> li
 
 
 def message(visit: DashboardRequestContext, asked: inputs.Search) -> Data:
-    """The life of the event with this id, from the outbox to the events that it caused; or else the events of this key."""
+    """The history of the event with this id, including the events that it caused. Otherwise, the events with this key."""
     text = asked.q.strip()
     notes = list[str]()
     life = _life(visit, text, notes)
@@ -204,7 +207,7 @@ def message(visit: DashboardRequestContext, asked: inputs.Search) -> Data:
         )
     )
     if len(events) > _EVENTS_MAX:
-        notes.append(f"these are the latest {_EVENTS_MAX} of at least {len(events)} events")
+        notes.append(f"showing the latest {_EVENTS_MAX} of at least {len(events)} events")
     sources = {service.source for service in visit.console.app.services}
     contents = (_stored(visit, row, text) for row in life if "consumer" in row or row["source"] in sources)
     stored = next((content for content in contents if content is not None), None)
@@ -223,14 +226,14 @@ def _stored(visit: DashboardRequestContext, row: Data, event_id: str) -> Data | 
 
 
 def running(visit: DashboardRequestContext, asked: inputs.DashboardListInput) -> answers.Running:
-    """The handlers, tasks and jobs that run now, the longest running first. `count` is their number without `limit`."""
+    """The handlers, tasks and jobs that are running now, longest running first. `count` is the total, regardless of `limit`."""
     places = _places(visit, asked.consumer)
     rows = longest_first([run for database, name in places for run in runs(visit.console, database, name)])
     return {"runs": rows[: asked.limit], "count": len(rows), "away": visit.away()}
 
 
 def keys(visit: DashboardRequestContext, asked: inputs.DashboardListInput) -> Data:
-    """The keys that wait at consumers, the longest waiting first."""
+    """The keys that have waiting messages, longest waiting first."""
     rows: list[Data] = []
     waiting = [row["consumer"] for row in visit.status()["consumers"] if row["parked_keys"] or row["waiting"]]
     for database, name in map(visit.consumer, [asked.consumer] if asked.consumer else waiting):
@@ -240,7 +243,7 @@ def keys(visit: DashboardRequestContext, asked: inputs.DashboardListInput) -> Da
 
 
 def key(visit: DashboardRequestContext, asked: inputs.OrderingKeyInput) -> Data:
-    """One key: the dead letter that holds it, and the first 100 messages that wait."""
+    """One key: the dead letter that holds it, and its first 100 waiting messages."""
     database, name = visit.consumer(asked.consumer)
     admin = database.store.admin
     details = database.ask(admin_keys.show(admin, name, parse(asked.key), topic=asked.topic))
@@ -263,7 +266,7 @@ def key_version(key: Data) -> str:
 
 
 def consumers(visit: DashboardRequestContext, _: inputs.Input) -> answers.Consumers:
-    """The consumers with their numbers. `loops` use the inbox without a worker."""
+    """The consumers with their statistics. `loops` lists the consumers that use the inbox without a worker."""
     numbers = visit.status()
     return {
         "consumers": numbers["consumers"],
@@ -274,7 +277,7 @@ def consumers(visit: DashboardRequestContext, _: inputs.Input) -> answers.Consum
 
 
 def consumer(visit: DashboardRequestContext, asked: inputs.OneConsumer) -> Data:
-    """One consumer with its workers, and its position in each partition (null if the broker does not answer, or has none)."""
+    """One consumer with its workers, and its offset in each partition (null if the broker is unreachable or has no offsets)."""
     service, name = visit.console.consumer(asked.consumer)
     row = next((row for row in visit.status()["consumers"] if row["consumer"] == name), None)
     if row is None:
@@ -288,7 +291,7 @@ def consumer(visit: DashboardRequestContext, asked: inputs.OneConsumer) -> Data:
 
 
 def outbox(visit: DashboardRequestContext, _: inputs.Input) -> Data:
-    """The outboxes with their topics and relays, and the first events that the broker has refused."""
+    """The outboxes with their topics and relays, and the first events that the broker has rejected."""
     refused: list[Data] = []
     for database in visit.databases():
         holding = {row["seq"]: row for row in database.ask(admin_outbox.keys(database.store.admin))}
@@ -298,10 +301,11 @@ def outbox(visit: DashboardRequestContext, _: inputs.Input) -> Data:
 
 
 def missing(visit: DashboardRequestContext, asked: inputs.DashboardListInput) -> Data:
-    """The events that never reached each consumer, the commands that send them again, and up to when all is verified.
+    """The events that never reached each consumer, the commands that resend them, and the periods that are verified.
 
-    `limit` is for each consumer. `missing` is null if nothing is verified, or a database does not answer. `keeping` names the
-    services with `outbox_keep`. A source's `fix.resend` has the values for `GET /api/resend`, or null if that cannot do it.
+    `limit` applies to each consumer. `missing` is null if nothing is verified, or if a database is not responding. `keeping`
+    lists the services with `outbox_keep`. A source's `fix.resend` contains the parameters for `GET /api/resend`, or is null if
+    this dashboard cannot resend the events.
     """
     name = asked.consumer and visit.consumer(asked.consumer)[1]
     away = visit.away()
@@ -351,9 +355,10 @@ def _keeping(visit: DashboardRequestContext) -> list[str]:
 
 
 def resend_plan(visit: DashboardRequestContext, asked: inputs.Resend) -> Data:
-    """What a resend of kept events would do. Give the same values and `seen` to `POST /api/resend`.
+    """A dry run of resending retained events. Pass the same values and `seen` to `POST /api/resend`.
 
-    Name `consumers`, or set `all_consumers`. If it is too large for a request, `refused` says why: run `command` instead.
+    Set either `consumers` or `all_consumers`. If the resend is too large for a request, `refused` contains the reason. In that
+    case, run `command` instead.
     """
     return lost_events.plan(visit, asked)
 
@@ -370,7 +375,7 @@ def resend_form(visit: DashboardRequestContext, asked: inputs.ResendForm) -> Dat
 
 
 def audit(visit: DashboardRequestContext, asked: inputs.AuditLogQueryInput) -> Data:
-    """Who has changed what and why, the latest first. `next` has the value of `before` for each service with more."""
+    """The audit log, newest first. For each service with older entries, `next` contains the value to pass as `before`."""
     entries = list[Data]()
     more = dict[str, int]()
     for database in [visit.database(asked.service)] if asked.service else visit.databases():
@@ -397,5 +402,5 @@ def settings(visit: DashboardRequestContext, _: inputs.Input) -> Data:
 
 
 def metrics(visit: DashboardRequestContext, _: inputs.Input) -> Data:
-    """The numbers of databases and brokers for Prometheus, as `bothends metrics` serves them."""
+    """The database and broker metrics in Prometheus format, as `bothends metrics` serves them."""
     return {"text": visit.backend.metrics().text()}

@@ -74,7 +74,7 @@ def test_lost_events_are_listed_and_three_presses_bring_them_back(ends, dashboar
     preview = follow(client, page, "Resend them…")
     assert ("Resend 2 events?" in preview.text, "<img src=x" in preview.text, resends(ends)) == (True, False, [])
     assert "2 events" in confirm(client, preview, reason="failover").text
-    assert "Nothing more was done" in confirm(client, preview).text
+    assert "Nothing more was sent" in confirm(client, preview).text
     ends.whole()
     assert sorted(ends.effects()) == ["a1", ODD, "c1"]
     assert [row[:2] for row in resends(ends)] == [("anna", "failover")]
@@ -137,7 +137,7 @@ def test_a_resend_takes_what_the_dry_run_has_shown_and_stores_no_key(ends, dashb
 
 @pytest.mark.parametrize(
     ("limit", "rate", "why"),
-    [("SEARCHED_MAX", 1000, "more than 11 kept events"), ("SENT_MAX", 1000, "sends at most 11"), (None, 1, "at this rate")],
+    [("SEARCHED_MAX", 1000, "more than 11 retained events"), ("SENT_MAX", 1000, "sends at most 11"), (None, 1, "at this rate")],
 )
 def test_above_a_limit_nothing_is_sent_and_the_command_does_it(ends, dashboard, monkeypatch, limit, rate, why):
     lose(ends, *(f"a{n}" for n in range(12)), lost=True)
@@ -175,7 +175,7 @@ def test_a_search_that_waits_for_a_lock_is_ended(ends, dashboard, monkeypatch):
     with closing(ends.stores[0].connect()) as other:
         other.begin()
         other.execute(ends.stores[0].admin.sql("lock table {s}.kept"))
-        assert "the search has taken more" in dashboard().get("/api/resend?service=shop&all_consumers=1").json()["refused"]
+        assert "the search took more" in dashboard().get("/api/resend?service=shop&all_consumers=1").json()["refused"]
 
 
 def test_a_wrong_value_is_named_and_the_form_keeps_it(ends, dashboard):
@@ -216,8 +216,14 @@ def test_two_outboxes_with_one_source_leave_the_choice_to_the_command(tmp_path):
 @pytest.mark.parametrize(
     ("options", "reason", "screen", "question", "page"),
     [
-        ({}, "late", "it may run after them:", "would run out of order", "may run out of order"),
-        ({"inbox": False}, "maybe_handled", "the effect is missing:", "would take effect twice", "Look for its effect first"),
+        ({}, "late", "it can run out of order:", "would run out of order", "safe to handle out of order"),
+        (
+            {"inbox": False},
+            "maybe_handled",
+            "the effect is missing:",
+            "would take effect twice",
+            "First check whether its effect exists",
+        ),
     ],
 )
 def test_the_dead_letter_of_a_resent_event_says_what_to_decide(ends, dashboard, options, reason, screen, question, page):

@@ -14,7 +14,7 @@ function inUse() {
 }
 
 function show() {
-  const state = live.classList.contains("stale") ? "Not live" : paused ? "Paused" : inUse() ? "Waits for you" : "Live";
+  const state = live.classList.contains("stale") ? "Not live" : paused ? "Paused" : inUse() ? "Paused while in use" : "Live";
   toggle.textContent = paused ? "Resume updates" : "Pause updates";
   document.getElementById("liveness").textContent = document.body.dataset.live = state;
 }
@@ -23,6 +23,12 @@ function warn(which) {
   for (const id of ["ended", "away"]) document.getElementById(id).hidden = id !== which;
   live.classList.toggle("stale", which !== null);
   show();
+}
+
+// Shows the links to pages that have come into use. No link is hidden before the next page load, since it may have the focus.
+function extendMenu(answer) {
+  const used = [...answer.querySelectorAll("nav a:not([hidden])")].map((link) => link.getAttribute("href"));
+  for (const link of document.querySelectorAll("nav a[hidden]")) link.hidden = !used.includes(link.getAttribute("href"));
 }
 
 toggle.hidden = false;
@@ -41,10 +47,11 @@ live.addEventListener("htmx:beforeRequest", (event) => {
 live.addEventListener("htmx:beforeOnLoad", (event) => {
   const { status, responseText } = event.detail.xhr;
   // The host application may answer with its own login page. The answer is parsed, since a minifier may have rewritten it.
-  const isOurs = () => new DOMParser().parseFromString(responseText, "text/html").getElementById("live") !== null;
-  ended = status === 401 || status === 403 || (status === 200 && !isOurs());
+  const answer = status === 200 ? new DOMParser().parseFromString(responseText, "text/html") : null;
+  ended = status === 401 || status === 403 || (answer !== null && answer.getElementById("live") === null);
   warn(ended ? "ended" : status === 200 ? null : "away");
   if (status !== 200 || ended || paused || pressed || inUse()) event.preventDefault();
+  else extendMenu(answer);
 });
 for (const name of ["htmx:sendError", "htmx:timeout"]) live.addEventListener(name, () => warn("away"));
 show();
