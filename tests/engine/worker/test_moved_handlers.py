@@ -72,7 +72,7 @@ def test_a_move_is_refused_until_it_has_a_start(desk, broker, cls):
     assert work(desk, broker, "all", {"all": [cls, Booked]}) == ["1"]
     moved = {"all": [Booked], "own": [cls]}
     work(desk, broker, "all", moved)  # its row no longer names the topic
-    with pytest.raises(ConfigError, match=r"\.own would handle every old .* inbox of .*\.all knows.*start=datetime"):
+    with pytest.raises(ConfigError, match=r"\.own would handle every old .* inbox of .*\.all has a record.*start=datetime"):
         work(desk, broker, "own", moved)
     assert work(desk, broker, "own", moved, start=datetime(2100, 1, 1, tzinfo=UTC)) == ["1"]
     send(desk, broker, cls, "2")
