@@ -89,7 +89,7 @@ def hint(text: str) -> str:
 
 
 class Blame(enum.Enum, metaclass=DeprecatingEnumMeta):
-    """Says who has to act. A relay counts a failed attempt only for ``MESSAGE``."""
+    """Identifies who has to act on an error. A relay counts a failed attempt only for ``MESSAGE``."""
 
     CALLER = "caller"
     DEPLOYMENT = "deployment"
@@ -102,7 +102,7 @@ class Blame(enum.Enum, metaclass=DeprecatingEnumMeta):
 
 
 class BothendsError(Exception):
-    """Base class of the errors of this package. The tree is at the top of this module."""
+    """Base class of the errors that bothends raises. The docstring of ``bothends.errors`` shows the hierarchy."""
 
     blame: Blame = Blame.CALLER
 
@@ -127,19 +127,21 @@ class MissingExtra(BothendsError, ImportError):
 
 
 class AddError(BothendsError):
-    """Base class of what ``outbox.add`` and ``inbox.add`` raise. Nothing was written, and the transaction is still usable."""
+    """Base class of the errors that ``outbox.add`` and ``inbox.add`` raise. Nothing was written, and the transaction is still
+    usable."""
 
 
 class NoTransaction(AddError):
-    """The connection has no open transaction, so the event would be committed alone."""
+    """The connection has no open transaction, so the event would be committed separately from your changes."""
 
 
 class UnsafeSavepoint(AddError):
-    """SQLite: a savepoint is open without a BEGIN before it, so its release would commit. See ``explicit_begin``."""
+    """On SQLite, a savepoint was opened without a preceding BEGIN, so releasing the savepoint would commit. See
+    ``explicit_begin``."""
 
 
 class MissingKey(AddError):
-    """The key that the event declares is None. Say ``key=None`` if the event has no key."""
+    """The event's declared key attribute is None. Pass ``key=None`` if the event has no key."""
 
 
 class DuplicateEventId(AddError):
@@ -147,15 +149,15 @@ class DuplicateEventId(AddError):
 
 
 class InvalidEvent(AddError):
-    """A value, size, name or header cannot be carried exactly."""
+    """An event has a value, size, name or header that cannot be stored and delivered unchanged."""
 
 
 class EventNotAwaited(AddError):
-    """A session or connection of SQLAlchemy committed while the coroutine of ``add_async`` had not been awaited."""
+    """A SQLAlchemy session or connection committed before the coroutine that ``add_async`` returned was awaited."""
 
 
 class PayloadConflict(AddError):
-    """The inbox has this id with another body: the sender has used one id for two messages."""
+    """The inbox already has this id with a different body: the sender has used one id for two messages."""
 
     blame = Blame.PRODUCER
 
@@ -165,11 +167,12 @@ class InProgress(AddError):
 
 
 class NoResult(BothendsError):
-    """The inbox has no result for this message."""
+    """The inbox has no stored result for this message."""
 
 
 class ReplyTimeout(BothendsError, TimeoutError):
-    """No reply came in time. The request may have been carried out: ask again with its ``id`` to find out."""
+    """No reply to a request arrived in time. The request may have been carried out: call ``ask`` again with the same ``id`` to
+    find out."""
 
     blame = Blame.DEPLOYMENT
 
@@ -179,7 +182,8 @@ class ReplyTimeout(BothendsError, TimeoutError):
 
 
 class RequestFailed(BothendsError):
-    """The receiver has no answer to the request ``id``. ``reason`` is that of its dead letter, ``expired`` or ``no_reply``."""
+    """The request with this ``id`` failed, so there is no reply. ``reason`` is the reason code of the request's dead letter, or
+    ``expired``, or ``no_reply``."""
 
     blame = Blame.HANDLER
 
@@ -190,25 +194,25 @@ class RequestFailed(BothendsError):
 
 
 class InvalidWebhook(BothendsError):
-    """An incoming webhook has no valid signature, timestamp or id. Answer with status 400."""
+    """An incoming webhook has no valid signature, timestamp or id. Respond with status 400."""
 
     blame = Blame.PRODUCER
 
 
 class HandlerEndedTransaction(BothendsError):
-    """A handler committed or rolled back the worker's transaction, or went on after an error had rolled it back."""
+    """A handler committed or rolled back the worker's transaction, or continued after an error had rolled it back."""
 
     blame = Blame.HANDLER
 
 
 class EffectNotAllowed(BothendsError):
-    """A handler called ``ctx.once``, ``ctx.begin`` or ``ctx.reading`` where an outside call is not safe."""
+    """A handler called ``ctx.once``, ``ctx.begin`` or ``ctx.reading`` where an external call is not safe."""
 
     blame = Blame.HANDLER
 
 
 class NotAwaited(BothendsError):
-    """A handler did not await a call of its session or its connection."""
+    """A handler did not await a call on its session or connection."""
 
     blame = Blame.HANDLER
 
@@ -228,7 +232,7 @@ class Undecodable(BothendsError):
 
 
 class PublishError(BothendsError):
-    """A broker did not accept a record. ``blame`` says whether the cause is the message, the topic or the broker."""
+    """A broker did not accept a record. ``blame`` tells you whether the cause is the message, the topic or the broker."""
 
     def __init__(self, message: str, *, blame: Blame, reason: str) -> None:
         super().__init__(message)
@@ -242,7 +246,8 @@ class PublishError(BothendsError):
 
 
 class RegistryError(BothendsError):
-    """The schema registry gives no answer, or has ``refused`` a schema. No message loses an attempt."""
+    """The schema registry is not responding, or has rejected a schema (``refused`` is then True). This error does not count as
+    a failed attempt for any message."""
 
     blame = Blame.BROKER
 
@@ -252,15 +257,16 @@ class RegistryError(BothendsError):
 
 
 class StoreUnavailable(BothendsError):
-    """The database cannot be reached. No message loses an attempt."""
+    """The database cannot be reached. This error does not count as a failed attempt for any message."""
 
     blame = Blame.DATABASE
 
 
 class PositionLost(BothendsError):
-    """A consumer's stored position is outside of the log, which holds the offsets ``low`` to ``high - 1``.
+    """A consumer's stored offset is outside the partition, which contains the offsets ``low`` to ``high - 1``.
 
-    The partition delivers nothing until an operator sets its position. ``what`` replaces the usual explanation.
+    The partition delivers nothing until an operator resets the consumer's position. ``what`` replaces the default explanation
+    in the error message.
     """
 
     blame = Blame.DEPLOYMENT
@@ -268,20 +274,20 @@ class PositionLost(BothendsError):
     def __init__(self, topic: str, partition: int, *, position: int, low: int, high: int, what: str = "") -> None:
         if position < 0:
             usual = (
-                "this consumer has handled messages, and the broker has no position for it: it is another broker, or the "
-                "position has expired. To go on: bothends consumers reset CONSUMER --to earliest (messages that its inbox has "
-                "are not handled again)"
+                "this consumer has handled messages, and the broker has no position for it: either this is a different "
+                "broker, or the position has expired. To continue, run: bothends consumers reset CONSUMER --to earliest "
+                "(messages that are already in the inbox are not handled again)"
             )
         elif position < low:
             usual = (
-                f"the records {position} to {low - 1} were removed before they were read, and are lost to this consumer "
-                f"(the log begins at {low}). Lengthen the topic's retention, and go on with: bothends consumers reset CONSUMER "
-                f"--to earliest"
+                f"the records {position} to {low - 1} were removed before they were read, and are lost to this consumer (the "
+                f"partition now begins at {low}). Increase the topic's retention. To continue, run: bothends consumers reset "
+                "CONSUMER --to earliest"
             )
         else:
             usual = (
-                f"the stored position {position} is beyond the log's end {high}: the topic was made anew or cut short. "
-                f"Go on with: bothends consumers reset CONSUMER --to earliest"
+                f"the stored position {position} is beyond the end of the partition ({high}): the topic was recreated or "
+                "truncated. To continue, run: bothends consumers reset CONSUMER --to earliest"
             )
         super().__init__(f"{topic}[{partition}]: {what or usual}")
         self.topic = topic
@@ -292,9 +298,9 @@ class PositionLost(BothendsError):
 
 
 class Permanent(Exception):
-    """Raised by a handler: retrying cannot help, so the message becomes a dead letter at once.
+    """Raise this in a handler when retrying cannot help, so that the message becomes a dead letter immediately.
 
-    ``reason`` is a short code for grouping (at most 100 characters); the default is ``permanent``.
+    ``reason`` is a short code by which dead letters are grouped (at most 100 characters); the default is ``permanent``.
     """
 
     def __init__(self, message: str, *, reason: str | None = None) -> None:
@@ -303,11 +309,11 @@ class Permanent(Exception):
 
 
 class Transient(Exception):
-    """Raised by a handler: retry later, even if the retry policy calls this exception's type permanent."""
+    """Raise this in a handler to retry the message later, even if the retry policy lists this exception's type as permanent."""
 
 
 class RetryAfter(Transient):
-    """Raised by a handler: retry after ``seconds`` (0 or more; at most 7 days)."""
+    """Raise this in a handler to retry the message after ``seconds`` (0 or more; at most 7 days)."""
 
     def __init__(self, seconds: float) -> None:
         super().__init__(f"retry after {seconds} s")
@@ -315,15 +321,16 @@ class RetryAfter(Transient):
 
 
 class Unavailable(Transient):
-    """Raised by a handler: the other ``system`` is down, so this run uses no attempt until ``Retry.patience_s`` ends.
+    """Raise this in a handler when an external ``system`` is down, so that the message waits without using a retry. After
+    ``Retry.patience_s``, such failures count as attempts.
 
     Args:
-        system: A short name, such as ``"stripe"``. ``health`` and the metrics show its first 100 characters, so put no data
-            of the message into it.
-        retry_after: Least seconds until the next call; at most 3,600 count. A text such as ``"30"`` is read as a number,
-            and any other text is ignored.
-        not_sent: The run has certainly had no effect, as with ``NotSent``. Otherwise the outcome of a ``ctx.once`` call is
-            unknown, and the message can no longer be dropped or withdrawn.
+        system: A short name, such as ``"stripe"``. ``health`` and the metrics show its first 100 characters, so do not put
+            message data into it.
+        retry_after: The minimum number of seconds until the next call, capped at 3,600. A string such as ``"30"`` is read as a
+            number, and any other string is ignored.
+        not_sent: Pass True if the attempt certainly had no effect, as with ``NotSent``. Otherwise the outcome of a ``ctx.once``
+            call is unknown, and the message can no longer be dropped or withdrawn.
     """
 
     def __init__(self, system: str, *, retry_after: float | str | None = None, not_sent: bool = False) -> None:
@@ -334,6 +341,7 @@ class Unavailable(Transient):
 
 
 class NotSent(Exception):
-    """Raised by the function given to ``ctx.once``: it sent nothing, so it is safe to call it again.
+    """Raise this in the function passed to ``ctx.once`` when nothing was sent, so that calling the function again is safe.
 
-    If it ends the handler's run, it also says that the run has had no other effect outside of ``ctx.once``."""
+    If the exception propagates out of the handler, it also declares that the attempt had no other effect outside ``ctx.once``.
+    """

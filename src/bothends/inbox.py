@@ -48,10 +48,11 @@ _STATES: dict[str, InboxState] = {"p": "processed", "k": "parked", "d": "dead", 
 
 
 class Inbox:
-    """Gives the inbox of one service to code that no worker runs: a Celery task, a webhook route, a loop of your own.
-    ``Service`` creates it, as ``service.inbox``; it holds no connection.
+    """Detects duplicate messages in code that runs outside a bothends worker, such as a Celery task, a webhook route or your
+    own consumer loop. Each ``Service`` has an inbox as ``service.inbox``. The inbox holds no connection.
 
-    A ``consumer`` needs no declaration. If a worker has a consumer of the same name, now or later, both use the same rows.
+    You do not need to declare the ``consumer`` names that you pass. If a worker has a consumer with the same name, now or
+    later, both use the same inbox rows.
     """
 
     def __init__(self, service: DeclaredServiceSettings, schema: str) -> None:
@@ -77,29 +78,32 @@ class Inbox:
         keep: timedelta | None = None,
         wait: bool = True,
     ) -> bool:
-        """Records a message in the open transaction of ``tx``. Never commits.
+        """Records a message in the open transaction of ``tx``, and returns whether the message is new. This method never
+        commits.
 
-        Returns True the first time: make the message's changes in the same transaction. Returns False for a copy. If the
-        transaction rolls back, the next copy is the first again.
+        If the result is True, make the message's changes in the same transaction. If the result is False, the message is a
+        duplicate. If the transaction rolls back, the next delivery of the message counts as new again.
 
         Args:
             tx: The session or connection with your transaction, or a handler's ``ctx``.
-            consumer: Names what you do with the message, such as ``invoices``. Each consumer handles a message once.
-            id: The id that the sender gave the message, 1 to 255 characters. Each copy must have the same.
-            source: The sender, if several may use the same id; at most 255 characters.
-            body: The message: bytes, text, or a value that JSON carries. Only its hash is stored, to notice a reused id.
-                In JSON, white space and the order of fields do not count.
-            result: An answer for copies to read with ``result``; at most 1 MiB as JSON. See also ``set_result``.
-            keep: How long copies are recognised at least. By default for ever.
-            wait: Whether to wait while another transaction handles the same message. On SQLite it always waits.
+            consumer: A name for what you do with the message, such as ``invoices``. Each consumer handles a message once.
+            id: The id that the sender gave the message, 1 to 255 characters. Duplicates must have the same id.
+            source: The sender's name, if several senders may use the same id; at most 255 characters.
+            body: The message as bytes, a string or a JSON-serializable value. Only its hash is stored, to detect a reused id.
+                In JSON, white space and the order of fields are ignored.
+            result: A value to store, which you can read with ``result`` when a duplicate arrives; at most 1 MiB as JSON. See
+                also ``set_result``.
+            keep: The minimum time for which duplicates are detected. By default the inbox row is kept forever.
+            wait: Whether to wait while another transaction handles the same message. On SQLite the call always waits.
 
         Raises:
-            PayloadConflict: If the id is known with another ``body``. The transaction is still usable.
-            InProgress: With ``wait=False``, while another such call's transaction is open.
+            PayloadConflict: If the id was recorded with a different ``body``. The transaction is still usable.
+            InProgress: If ``wait=False``, and another call with ``wait=False`` has recorded the message in a transaction that
+                is still open.
             NoTransaction: If ``tx`` has no open transaction.
-            InvalidEvent: For an id, source, body or result that cannot be stored.
-            ConfigError: For a wrong ``consumer``, for a ``keep`` that is not above 0, and in a handler for its own consumer
-                and message, which the worker has recorded already.
+            InvalidEvent: If the id, source, body or result cannot be stored.
+            ConfigError: If ``consumer`` is not a valid name, if ``keep`` is not above 0, or if a handler passes its own
+                consumer and message, which the worker has already recorded.
         """
         return self._join(tx, _adding(self._key(consumer, source, id), body, result, keep, wait))
 
@@ -115,39 +119,42 @@ class Inbox:
         keep: timedelta | None = None,
         wait: bool = True,
     ) -> Coroutine[Any, Any, bool]:
-        """Records a message as ``add`` does, with its parameters, for asynchronous handles. In an ``if`` without ``await``
-        it raises TypeError."""
+        """Records a message in an asynchronous transaction, with the parameters of ``add``. Using the call in an ``if`` without
+        ``await`` raises TypeError."""
         adding = _adding(self._key(consumer, source, id), body, result, keep, wait)
         return BoolRejectingCoroutine(self._join_async(tx, adding), "inbox.add_async")
 
     def set_result(self, tx: SyncTransaction, consumer: str, *, id: str, source: str = "", result: object) -> None:
-        """Stores the ``result`` of the message that ``add`` has recorded in this transaction, with its parameters.
+        """Stores a ``result`` for a message that ``add`` has recorded in this transaction. Identify the message
+        with the parameters of ``add``.
 
-        Raises InvalidEvent if the message is not recorded, if it has a result already, or if the result cannot be stored.
+        Raises InvalidEvent if the message is not recorded, if it already has a result, or if the result cannot be stored.
         """
         self._join(tx, functools.partial(_setting, self._key(consumer, source, id), _stored(result)))
 
     async def set_result_async(self, tx: AsyncTransaction, consumer: str, *, id: str, source: str = "", result: object) -> None:
-        """Stores a result as ``set_result`` does, with its parameters, for asynchronous handles."""
+        """Stores a result in an asynchronous transaction, with the parameters of ``set_result``."""
         await self._join_async(tx, functools.partial(_setting, self._key(consumer, source, id), _stored(result)))
 
     def result(self, tx: SyncTransaction, consumer: str, *, id: str, source: str = "", type: type[T]) -> T:
-        """Returns, as a ``type``, the result of the message that ``add`` has recorded, with its parameters.
+        """Returns the stored result of a message, decoded as ``type``. Identify the message with the parameters of ``add``.
 
-        Raises NoResult if none is stored, and Undecodable if it does not fit ``type``.
+        Raises NoResult if no result is stored, and Undecodable if the result does not match ``type``.
         """
         value: T = self._join(tx, functools.partial(_reading, self._key(consumer, source, id), type), writes=False)
         return value
 
     async def result_async(self, tx: AsyncTransaction, consumer: str, *, id: str, source: str = "", type: type[T]) -> T:
-        """Returns a result as ``result`` does, with its parameters, for asynchronous handles."""
+        """Returns a stored result in an asynchronous transaction, with the parameters of ``result``."""
         return await self._join_async(tx, functools.partial(_reading, self._key(consumer, source, id), type), writes=False)
 
     def state(self, consumer: str, *, id: str, source: str = "", tx: SyncTransaction | None = None) -> InboxState:
-        """Says how far ``consumer``, a worker's too, has come with the message ``id`` of ``source``: ``unseen``, ``parked``
-        (it will be tried again), ``processed`` or ``dead``. A message whose row was purged is ``unseen``.
+        """Returns the state of a message for a consumer: ``unseen``, ``parked`` (stored to be retried later), ``processed`` or
+        ``dead``. ``id`` and ``source`` identify the message, and ``consumer`` may also name a worker's consumer. A message
+        whose inbox row was purged is ``unseen``.
 
-        Without ``tx`` it opens a connection to the service's database for this one question, and may raise StoreUnavailable.
+        Without ``tx``, the method opens a connection to the service's database for this one query, and may raise
+        StoreUnavailable.
         """
         key = self._key(consumer, source, id)
         if tx is not None:
@@ -157,7 +164,7 @@ class Inbox:
             return run(_state(key, store.markers), connection)
 
     async def state_async(self, consumer: str, *, id: str, source: str = "", tx: AsyncTransaction | None = None) -> InboxState:
-        """Answers as ``state`` does, with its parameters, without blocking the event loop."""
+        """Returns the state of a message without blocking the event loop, with the parameters of ``state``."""
         if tx is not None:
             return await self._join_async(tx, functools.partial(_state, self._key(consumer, source, id)), writes=False)
         import asyncio
@@ -165,8 +172,9 @@ class Inbox:
         return await asyncio.to_thread(self.state, consumer, id=id, source=source)
 
     def alias(self, consumer: str, *former: str) -> None:
-        """Lets ``consumer`` go on with the rows that it wrote under a ``former`` name: ``"bills"``, or ``"shop.bills"`` if the
-        service was renamed. Call it before the first ``add``. ``Service.consumer`` calls it with its ``aliases``."""
+        """Lets a renamed ``consumer`` keep using the inbox rows that it wrote under a ``former`` name. Pass the old consumer
+        name, such as ``"bills"``, or ``"shop.bills"`` if the service was renamed. Call this method before the first ``add``.
+        ``Service.consumer`` calls it for its ``aliases``."""
         names = [name for old_name in former for name in (f"{self._service.name}.{old_name}", old_name)]
         self._former[consumer] = (*self._former.get(consumer, ()), *names)
 
@@ -180,20 +188,20 @@ class Inbox:
         body: Callable[..., object] | None = None,
         keep: timedelta | None = None,
     ) -> Callable[[Callable[Concatenate[Any, P], T]], Callable[P, T]]:
-        """Decorates a function, or a coroutine function, so that it takes effect once per message.
+        """Decorates a function or coroutine function so that it takes effect once per message.
 
-        Each call begins a transaction, which the function gets as its first argument, and commits it with the inbox row.
-        For a copy the function does not run, and the call returns the first run's result, as the annotated return type.
-        A call raises the errors of ``add`` and of the function; both roll the transaction back. The function must
+        Each call begins a transaction, passes it to the function as the first argument, and commits it together with the inbox
+        row. For a duplicate, the function does not run, and the call returns the first call's result, decoded as the annotated
+        return type. Errors from ``add`` and from the function propagate and roll the transaction back. The function must
         neither commit nor roll back.
 
         Args:
             consumer: As in ``add``.
-            begin: Returns a context manager that gives a session or connection and commits at its end: ``Session.begin``
-                of a sessionmaker, ``engine.begin``, ``pool.connection``.
-            id: Gets the arguments of the call, and returns the message's id.
-            source: As in ``add``, or a function like ``id``.
-            body: A function like ``id`` that returns the message's body.
+            begin: A function that returns a context manager, which yields a session or connection and commits on exit. Examples
+                are a sessionmaker's ``Session.begin``, ``engine.begin`` and ``pool.connection``.
+            id: A function that receives the call's arguments and returns the message's id.
+            source: As in ``add``, or a function that receives the call's arguments and returns the source.
+            body: A function that receives the call's arguments and returns the message's body.
             keep: As in ``add``.
         """
         check_consumer_name(consumer)
@@ -287,7 +295,7 @@ class BoolRejectingCoroutine(Coroutine[Any, Any, bool]):
 
 def _handle(tx: Any, *, asynchronous: bool) -> Any:
     if isinstance(tx, BatchContext | AsyncBatchContext):
-        raise TypeError("a batch handler gives the inbox its ctx.session or ctx.connection")
+        raise TypeError("in a batch handler, pass ctx.session or ctx.connection to the inbox instead of ctx")
     return tx.connection if handle_of(tx, asynchronous=asynchronous, box="inbox").name == "context" else tx
 
 
@@ -297,11 +305,11 @@ def _adding(key: StandaloneInboxKey, body: object, result: object, keep: timedel
         raise ConfigError(f"{key.consumer}: keep={keep!r} has no unit; give a timedelta, such as timedelta(days=7)")
     keep_s = math.inf if keep is None else keep.total_seconds()
     if keep_s <= 0:
-        raise ConfigError(f"{key.consumer}: keep={keep!r} would forget the message at once; give a time above 0")
+        raise ConfigError(f"{key.consumer}: keep={keep!r} would expire the inbox row immediately; give a duration above 0")
     if (running := RUNNING.get()) is not None and running.has_recorded(key.consumer, key.source, key.id):
         raise ConfigError(
-            f"{key.consumer}: the worker has recorded {key.id!r} before it called this handler, so inbox.add would take "
-            f"each message for a copy; remove the call, then redrive"
+            f"{key.consumer}: the worker recorded {key.id!r} in the inbox before it called this handler, so inbox.add would "
+            "treat every message as a duplicate; remove the call, then redrive"
         )
     hash = body_hash(body)
     stored = None if result is UNSET else _stored(result)
@@ -310,8 +318,8 @@ def _adding(key: StandaloneInboxKey, body: object, result: object, keep: timedel
         known = yield from markers.add(key, hash, stored, keep_s=keep_s, wait=wait)
         if known is not None and hash and known.hash and known.hash != hash:
             raise PayloadConflict(
-                f"{key.consumer} has handled the id {key.id!r} with another body: the sender must give each message an id of "
-                f"its own. Keep this one for a person to look at; a retry cannot help"
+                f"{key.consumer} has already handled the id {key.id!r} with a different body; the sender must give each "
+                "message a unique id. A retry cannot help, so keep this message for manual review"
             )
         return known is None
 
@@ -330,7 +338,8 @@ def _finishing(key: StandaloneInboxKey, value: object, result_type: Any, markers
         return
     if (yield from markers.read(key)) is None:
         raise HandlerEndedTransaction(
-            f"{key.consumer}: the function has rolled back the inbox row of {key.id!r}; raise an error or use a savepoint"
+            f"{key.consumer}: the function rolled back the transaction, including the inbox row of {key.id!r}; raise an error "
+            "or use a savepoint instead"
         )
     if value is not None:
         yield from _setting(key, _stored(value, result_type), markers)  # a worker has just taken over the consumer
@@ -352,12 +361,17 @@ def _without_transaction(function: Callable[..., Any]) -> inspect.Signature:
 def _reading(key: StandaloneInboxKey, result_type: Any, markers: StandaloneInboxSteps, *, optional: bool = False) -> Steps[Any]:
     known = yield from markers.read(key)
     if known is not None and known.result == erased.RESULT:
-        raise NoResult(f"{key.consumer} has handled {key.id!r}, and an operator has erased its result; go on without it")
+        raise NoResult(
+            f"{key.consumer} has handled {key.id!r}, but an operator has erased its result; continue without the result"
+        )
     if known is not None and known.result is not None:
         return codec_for(result_type).decode(known.result)
     if optional:
         return None
-    raise NoResult(f"{key.consumer} has no result for {key.id!r}: store one with result= or set_result, beside inbox.add")
+    raise NoResult(
+        f"{key.consumer} has no result for {key.id!r}: store one with inbox.add(result=...), or with set_result in the same "
+        "transaction"
+    )
 
 
 def _state(key: StandaloneInboxKey, markers: StandaloneInboxSteps) -> Steps[InboxState]:

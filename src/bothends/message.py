@@ -33,14 +33,15 @@ position_of: Callable[[tuple[str, int, int]], RecordPosition] = functools.partia
 
 @like_dataclass
 class Message(Struct, frozen=True):
-    """One event as a consumer receives it, or as the relay sends it.
+    """One event with its metadata, as a consumer receives it or as the relay sends it.
 
-    ``id``, ``source``, ``type``, ``subject`` and ``time`` are those of CloudEvents. ``key`` is the record's key; ``topic``,
-    ``partition`` and ``offset`` say where this copy lies, -1 where it lies nowhere. ``correlation_id`` is the same for all
-    events of one business process, ``causation_id`` is the id of the event that caused this one, ``traceparent`` is W3C's.
+    ``id``, ``source``, ``type``, ``subject`` and ``time`` are the CloudEvents attributes. ``key`` is the record's key.
+    ``topic``, ``partition`` and ``offset`` give the record's position in the broker; the numbers are -1 if it has no position.
+    ``correlation_id`` is the same for all events of one business process, ``causation_id`` is the id of the event that caused
+    this event, and ``traceparent`` is the W3C trace context.
 
-    ``headers`` holds the headers that are not attributes of the envelope, in their original order, repeated names included;
-    values are the raw bytes. ``body`` is ``None`` for a tombstone, which differs from ``b""`` and from JSON's ``null``.
+    ``headers`` holds the headers that are not envelope attributes, in their original order and including repeated names; the
+    values are raw bytes. ``body`` is ``None`` for a tombstone, which differs from ``b""`` and from JSON ``null``.
     """
 
     id: str
@@ -50,11 +51,11 @@ class Message(Struct, frozen=True):
     headers: Headers = ()
     body: bytes | None = None
     time: str | None = None
-    """RFC 3339, as written by the producer."""
+    """The event's time in RFC 3339 format, as the producer wrote it."""
     subject: str | None = None
     content_type: str | None = None
     version: int | None = None
-    """``dataversion``; ``None`` if the producer sends none."""
+    """The ``dataversion`` attribute, or ``None`` if the producer did not send it."""
     correlation_id: str | None = None
     causation_id: str | None = None
     traceparent: str | None = None
@@ -64,7 +65,7 @@ class Message(Struct, frozen=True):
     partition: int = -1
     offset: int = -1
     log: str = ""
-    """See ``Record.log``."""
+    """The topic's id, which distinguishes the topic from an earlier, deleted topic with the same name."""
 
 
 @like_dataclass

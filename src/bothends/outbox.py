@@ -55,19 +55,20 @@ class _DjangoConnectionProtocol(Protocol):
 # Two aliases each: type checkers accept a type in one string literal, not in several joined ones.
 _DriverConnection: TypeAlias = "psycopg.Connection[Any] | sqlite3.Connection | _Psycopg2Protocol"
 SyncTransaction: TypeAlias = "Session | SAConnection | _DriverConnection | _DjangoConnectionProtocol | Context[Any]"
-"""What ``add`` takes: a session or connection of SQLAlchemy, a connection of psycopg, psycopg2, Django or sqlite3, or
-a handler's context."""
+"""The types that ``add`` accepts as a transaction: a SQLAlchemy session or connection; a psycopg, psycopg2, Django or sqlite3
+connection; or a handler's context."""
 AsyncpgHandle: TypeAlias = "asyncpg.Connection[Any] | asyncpg.pool.PoolConnectionProxy[Any]"
 AsyncTransaction: TypeAlias = (
     "AsyncSession | SAAsyncConnection | psycopg.AsyncConnection[Any] | AsyncpgHandle | aiosqlite.Connection | AsyncContext[Any]"
 )
-"""What ``add_async`` takes: the asynchronous forms of ``SyncTransaction``, with asyncpg and aiosqlite."""
+"""The types that ``add_async`` accepts as a transaction: an asynchronous SQLAlchemy session or connection; an asynchronous
+psycopg, asyncpg or aiosqlite connection; or an asynchronous handler's context."""
 
 _SESSIONS = ("session", "registry")
 
 
 class AddOptions(TypedDict, total=False):
-    """The options of one event in ``add_many``: the parameters of ``add``, without ``id``."""
+    """The options for one event in ``add_many``, which are the keyword parameters of ``add`` except ``id``."""
 
     key: str | Unset | None
     type: str
@@ -83,13 +84,14 @@ class AddOptions(TypedDict, total=False):
 
 
 class Outbox:
-    """Adds the events of one service. ``Service`` creates it, as ``service.outbox``; it holds no connection.
+    """Writes a service's events in your database transaction, so that they are published only if the transaction commits. Each
+    ``Service`` has an outbox as ``service.outbox``. The outbox holds no connection.
 
-    With the setting ``relay_source="message"``, events are written to PostgreSQL's write-ahead log and to no table. The
+    With the setting ``relay_source="message"``, events are written to PostgreSQL's write-ahead log instead of a table. The
     setting is read once, at the first ``add``.
 
-    After an SQLAlchemy session commits, the relays on the same machine are notified. Other handles have no such hook, and
-    the relay finds their events by polling.
+    When a SQLAlchemy session commits, the relays on the same machine are notified. Other kinds of transaction have no commit
+    hook, so the relay finds their events by polling.
     """
 
     def __init__(
@@ -140,38 +142,38 @@ class Outbox:
         delay: timedelta | None = None,
         deliver_at: datetime | None = None,
     ) -> EventId:
-        """Adds one event to the open transaction of ``tx``. It is published if that transaction commits. Never commits.
-
-        Returns the event's id.
+        """Adds one event to the open transaction of ``tx``, and returns the event's id. The event is published if that
+        transaction commits. This method never commits.
 
         Args:
-            tx: The session or connection with your transaction, or a handler's ``ctx``. A Session is flushed first, and the
-                event goes to the database of its default bind.
-            event: An object of a class with ``@event``; a ``Tombstone``; or a dict, list or bytes, which need ``type``.
-            key: The entity that the event is about; events of one key stay in order. By default the key that the event
-                declares. None: no key.
-            type: The type's name, in place of the declared one.
-            version: The version of the event's fields, in place of the declared one.
-            topic: Where it is published, in place of the declared topic.
-            id: An id of your own. This source may use it once within ``given_id_keep_days``.
+            tx: The session or connection with your transaction, or a handler's ``ctx``. A SQLAlchemy session is flushed first,
+                and the event is written to the database of the session's default bind.
+            event: An instance of an ``@event`` class; a ``Tombstone``; or a dict, list or bytes, for which you must pass
+                ``type``.
+            key: The entity that the event is about. Events with the same key stay in order. The default is the key that the
+                event class declares. Pass None for an event without a key.
+            type: Overrides the declared type name.
+            version: Overrides the declared version of the event's fields.
+            topic: Overrides the declared topic to which the event is published.
+            id: Your own id for the event. A source can use each id only once within ``given_id_keep_days``.
             subject: The CloudEvents subject.
             correlation_id: Links all events of one business process.
-            traceparent: The trace that the event continues (W3C). By default that of OpenTelemetry's current span, or of
-                the handler's message.
-            content_type: The body's media type, for bytes.
-            headers: Further headers, pairs of a name and bytes.
-            delay: Published that much later, by the database's clock; at most a hundred years.
-            deliver_at: Published then; a time with a time zone, at most a hundred years ahead.
+            traceparent: The W3C trace context that the event continues. The default comes from the current OpenTelemetry span,
+                or from the handler's message.
+            content_type: The body's media type, for an event given as bytes.
+            headers: Additional headers, as (name, bytes) pairs.
+            delay: Publishes the event after this delay, measured by the database's clock; at most a hundred years.
+            deliver_at: Publishes the event at this time, which must have a time zone and be at most a hundred years ahead.
 
         Raises:
-            TypeError: For an asynchronous handle, or an object that is no event. Nothing was sent to the database.
-            InvalidEvent: For what cannot be carried exactly, or is too large for the service's broker; with
-                ``relay_source="message"`` also for ``id``, ``delay`` and ``deliver_at``; with ``debezium=True`` for ``delay``,
-                ``deliver_at`` and ``codec=``. Nothing was sent to the database.
+            TypeError: If ``tx`` is asynchronous, or if ``event`` is not an event. Nothing was sent to the database.
+            InvalidEvent: If the event cannot be delivered unchanged, or is too large for the service's broker. With
+                ``relay_source="message"``, it is also raised for ``id``, ``delay`` and ``deliver_at``; with ``debezium=True``,
+                for ``delay``, ``deliver_at`` and ``codec=``. Nothing was sent to the database.
             MissingKey: If the declared key is None. Nothing was sent to the database.
             NoTransaction: If ``tx`` has no open transaction.
             UnsafeSavepoint: On SQLite, in a savepoint without a BEGIN.
-            DuplicateEventId: For an ``id`` that was used before. The transaction is still usable.
+            DuplicateEventId: If ``id`` was used before. The transaction is still usable.
             ConfigError: If the database does not support ``relay_source``.
         """
         handle = handle_of(tx, asynchronous=False)
@@ -245,10 +247,10 @@ class Outbox:
         delay: timedelta | None = None,
         deliver_at: datetime | None = None,
     ) -> Coroutine[Any, Any, EventId]:
-        """Adds one event as ``add`` does, with its parameters, for asynchronous handles.
+        """Adds one event to an asynchronous transaction, with the parameters of ``add``.
 
-        The event is checked and encoded at the call; the row is written when the coroutine is awaited. If an AsyncSession
-        or AsyncConnection of SQLAlchemy commits before that, the commit raises EventNotAwaited.
+        The event is validated and encoded when you call the method, and the row is written when you await the coroutine. If a
+        SQLAlchemy AsyncSession or AsyncConnection commits before that, the commit raises EventNotAwaited.
         """
         handle = handle_of(tx, asynchronous=True)
         options = {
@@ -274,14 +276,14 @@ class Outbox:
         return self._write(tx, handle, [row], row.id)
 
     def add_many(self, tx: SyncTransaction, events: Iterable[object]) -> list[EventId]:
-        """Adds many events to the open transaction of ``tx``, in their order, with one statement for each 500.
+        """Adds several events in order to the open transaction of ``tx``, using one SQL statement per 500 events.
 
-        Each item of ``events`` is an event, or a pair of an event and its options: ``(event, {"key": "17"})``
-        (``AddOptions``). All events are checked before the first is written. With a handler's ctx, the events before an
-        invalid one are already emitted.
+        Each item of ``events`` is an event, or a pair of an event and its ``AddOptions``: ``(event, {"key": "17"})``. All
+        events are validated before the first is written. The exception is a handler's ``ctx``, where the events that precede an
+        invalid event have already been emitted.
 
-        Returns the ids. Raises the errors of ``add``, with a note that says which event is invalid, and InvalidEvent for
-        the option ``id``, since ``add_many`` generates the ids.
+        Returns the ids. Raises the same errors as ``add``, with a note that identifies the invalid event. Raises InvalidEvent
+        for the option ``id``, since ``add_many`` generates the ids.
         """
         handle = handle_of(tx, asynchronous=False)
         context: Any = tx
@@ -296,8 +298,8 @@ class Outbox:
         return [row.id for row in rows]
 
     def add_many_async(self, tx: AsyncTransaction, events: Iterable[object]) -> Coroutine[Any, Any, list[EventId]]:
-        """Adds many events as ``add_many`` does, with its parameters, for asynchronous handles. It checks and
-        writes at the same moments as ``add_async``."""
+        """Adds several events to an asynchronous transaction, with the parameters of ``add_many``. The events are validated
+        when you call the method, and written when you await the coroutine."""
         handle = handle_of(tx, asynchronous=True)
         if handle.name == "context":
             context: Any = tx
@@ -312,7 +314,7 @@ class Outbox:
             try:
                 rows.append(self._row(event, options))
             except (AddError, TypeError) as error:
-                error.add_note(f"it is number {len(rows)} (from 0) of add_many; nothing was written")
+                error.add_note(f"the invalid event is at index {len(rows)} in add_many; nothing was written")
                 raise
         return rows
 
@@ -346,8 +348,8 @@ class Outbox:
         if self._debezium:
             if self._by_message:
                 raise ConfigError(
-                    f"service {self.service} has debezium=True, but with relay_source message its events are in no table, "
-                    f"where Debezium would find them; set relay_source to auto"
+                    f"service {self.service} has debezium=True, but with relay_source=message its events are not stored in a "
+                    "table, so Debezium cannot find them; set relay_source to auto"
                 )
             check_for_debezium(made)
         elif self._by_message:
@@ -466,11 +468,11 @@ def _pairs(events: Iterable[object]) -> Iterator[tuple[object, dict[str, Any]]]:
             continue
         pair: Any = item
         if len(pair) != 2 or not isinstance(pair[1], Mapping):
-            raise TypeError(f"add_many: number {number} (from 0) is a tuple, but no pair (event, options)")
+            raise TypeError(f"add_many: the item at index {number} is a tuple, but not an (event, options) pair")
         if unknown := sorted(set(pair[1]) - AddOptions.__annotations__.keys()):
             if unknown == ["id"]:
-                what = "makes the ids itself; use add for an event with an id of its own"
+                what = "id is not allowed, because add_many generates the ids; use add to set your own id"
             else:
-                what = f"knows no option {unknown[0]!r}; there are {', '.join(AddOptions.__annotations__)}"
-            raise InvalidEvent(f"add_many, number {number} (from 0): it {what}")
+                what = f"there is no option {unknown[0]!r}; the options are {', '.join(AddOptions.__annotations__)}"
+            raise InvalidEvent(f"add_many, item at index {number}: {what}")
         yield pair[0], dict(pair[1])

@@ -132,18 +132,20 @@ class _MessageContextBase(_HandlerContextBase[D]):
     def emit(
         self, event: object, *, key: str | Unset | None = UNSET, topic: str | None = None, delay: timedelta | None = None
     ) -> EventId:
-        """Adds an event, which is written just before this run's transaction commits. No I/O.
+        """Adds an event, which is written just before the handler's transaction commits. The call does no I/O.
 
-        The event is checked at once. Its id is the same on every run of this message, and it carries the correlation id and
-        the causation id. ``key``, ``topic`` and ``delay`` are as in ``Outbox.add``. Raises InvalidEvent and MissingKey.
+        The event is validated immediately. Its id is the same on every attempt to handle this message, and it carries the
+        correlation id and the causation id. ``key``, ``topic`` and ``delay`` work as in ``Outbox.add``. Raises InvalidEvent and
+        MissingKey.
         """
         return self._scope.emit(event, {"key": key, "topic": topic, "delay": delay})
 
     def reply(self, answer: object) -> None:
-        """Answers the command with ``answer``, an object of a class with ``@event``. No I/O.
+        """Replies to the command with ``answer``, an instance of an ``@event`` class. The call does no I/O.
 
-        The answer is stored and sent only if this run commits. A copy of the request gets it again, without another run.
-        Raises InvalidEvent, and EffectNotAllowed for a second reply and in the handler of an event.
+        The reply is stored and sent only if the handler's transaction commits. A duplicate of the request gets the stored
+        reply, and the handler is not called again. Raises InvalidEvent for an invalid reply. Raises EffectNotAllowed for a
+        second reply, or if the message is an event and not a command.
         """
         self._scope.reply(answer)
 
@@ -153,24 +155,26 @@ class _MessageContextBase(_HandlerContextBase[D]):
 
 
 class Context(_MessageContextBase[D]):
-    """The context of a synchronous handler. ``session`` and ``connection`` belong to the worker's transaction: use them, never
-    commit them.
+    """The ``ctx`` argument of a synchronous handler. ``session`` and ``connection`` belong to the worker's transaction: write
+    through them, but never commit them.
 
-    ``message`` is the event's envelope. ``attempt`` is 1 on the first run. ``resources`` is what the service's ``lifespan``
-    yielded.
+    ``message`` is the event's envelope. ``attempt`` is 1 on the first attempt. ``resources`` is the value that the service's
+    ``lifespan`` yielded.
     """
 
     @property
     def timers(self) -> ContextTimers:
-        """Sets and cancels named timers in this run's transaction."""
+        """Sets and cancels named timers in the handler's transaction."""
         return ContextTimers(self._scope.extension("timers"))
 
     def begin(self) -> D:
-        """Begins the transaction and writes the inbox row. Only with ``effects=True``. Make no outside call after it."""
+        """Begins the transaction of a handler with ``effects=True``, and writes the inbox row. Do not make external calls after
+        ``begin``."""
         return self._scope.begin()  # type: ignore[no-any-return]
 
     def reading(self) -> AbstractContextManager[D]:
-        """Opens a short read-only transaction of its own. Only with ``effects=True``, and before ``begin``."""
+        """Opens a short, separate read-only transaction. It is available only in a handler with ``effects=True``, and only
+        before ``begin``."""
         return self._scope.reading()  # type: ignore[no-any-return]
 
     def once(
@@ -182,37 +186,40 @@ class Context(_MessageContextBase[D]):
         key: str | None = None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], R | NotDone] = "hold",
     ) -> R:
-        """Calls an outside system at most once per message and ``name``, and returns the stored result on every later run.
+        """Calls an external system at most once per message and ``name``, and returns the stored result on every later attempt.
 
         Args:
-            name: Names the call within this handler.
-            call: Makes the call. It gets an idempotency key that is the same on every run, to hand on.
-            result: The type of what ``call`` returns, which is stored as JSON.
-            key: An idempotency key of your own, such as ``f"charge-{order.id}"``. By default it is derived from the message.
-            if_unknown: What the next run does if a crash left the outcome open: ``"hold"`` makes a dead letter for you to
-                decide, ``"repeat"`` calls again with the same key, a function asks the other system, and returns the result or
-                ``NOT_DONE``.
+            name: A name for the call that is unique within this handler.
+            call: The function that makes the call. It receives an idempotency key, which is the same on every attempt, to pass
+                on to the external system.
+            result: The return type of ``call``. The result is stored as JSON.
+            key: Your own idempotency key, such as ``f"charge-{order.id}"``. By default the key is derived from the message.
+            if_unknown: What the next attempt does if the call's outcome is unknown after a crash. ``"hold"`` turns the message
+                into a dead letter, so that you can decide. ``"repeat"`` calls again with the same key. You can also pass a
+                function that queries the external system and returns the result or ``NOT_DONE``.
 
         Raises:
-            EffectNotAllowed: Without ``effects=True``, after ``begin``, and for a ``name`` that this run has already used.
+            EffectNotAllowed: If the handler lacks ``effects=True``, has already called ``begin``, or has already used ``name``
+                in this attempt.
         """
         return self._scope.once(name, call, result=result, key=key, if_unknown=if_unknown)  # type: ignore[no-any-return]
 
 
 class AsyncContext(_MessageContextBase[D]):
-    """``Context`` for coroutines: ``begin`` and ``once`` are awaited, ``reading`` is ``async with``."""
+    """The ``ctx`` argument of an asynchronous handler. It works like ``Context``, but you await ``begin`` and ``once``, and use
+    ``reading`` in ``async with``."""
 
     @property
     def timers(self) -> AsyncContextTimers:
-        """As ``Context.timers``; its calls are awaited."""
+        """Sets and cancels named timers in the handler's transaction. Await its methods."""
         return AsyncContextTimers(self._scope.extension("timers"))
 
     async def begin(self) -> D:
-        """As ``Context.begin``."""
+        """Begins the transaction, as ``Context.begin`` does."""
         return await self._scope.begin()  # type: ignore[no-any-return]
 
     def reading(self) -> AbstractAsyncContextManager[D]:
-        """As ``Context.reading``."""
+        """Opens a short read-only transaction, as ``Context.reading`` does."""
         return self._scope.reading()  # type: ignore[no-any-return]
 
     async def once(
@@ -224,7 +231,8 @@ class AsyncContext(_MessageContextBase[D]):
         key: str | None = None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], Awaitable[R | NotDone]] = "hold",
     ) -> R:
-        """As ``Context.once``, with its parameters; ``call`` and a function ``if_unknown`` are awaited."""
+        """Calls an external system at most once, with the parameters of ``Context.once``. ``call`` is awaited, and so is a
+        function passed as ``if_unknown``."""
         return await self._scope.once(name, call, result=result, key=key, if_unknown=if_unknown)  # type: ignore[no-any-return]
 
 
@@ -250,12 +258,12 @@ class _BatchContextBase(_HandlerContextBase[D]):
         topic: str | None = None,
         delay: timedelta | None = None,
     ) -> EventId:
-        """Adds an event that ``cause`` has caused, as ``Context.emit`` does.
+        """Adds an event as ``Context.emit`` does, and records which of the batch's events is its ``cause``.
 
-        ``cause`` is one of the handler's events (that object itself, not a copy) or its envelope from ``ctx.messages``. The
-        new event's id is derived from that message and from the number of events already emitted for it, so it does not
-        depend on the rest of the batch. Raises MissingKey, and InvalidEvent also for a ``cause`` that is not part of this
-        call.
+        ``cause`` is one of the handler's events (the object itself, not a copy) or that event's envelope from ``ctx.messages``.
+        The new event's id is derived from that message and from the number of events already emitted for it, so the id does not
+        depend on the rest of the batch. Raises MissingKey and InvalidEvent, the latter also if ``cause`` is not part of this
+        batch.
         """
         return self._scope.emit(event, {"key": key, "topic": topic, "delay": delay, "cause": cause})
 
@@ -264,32 +272,36 @@ class _BatchContextBase(_HandlerContextBase[D]):
         def __getattr__(self, name: str) -> Any:
             if name in ("begin", "once", "reading"):
                 raise EffectNotAllowed(
-                    f"ctx.{name} in a batch handler: an outside call has one message and a transaction of its own; register "
-                    f"a handler with effects=True for it, or emit an event that one handles"
+                    f"ctx.{name} is not available in a batch handler, because an external call belongs to one message and "
+                    "needs its own transaction; make the call in a handler with effects=True, or emit an event for such a "
+                    "handler"
                 )
             if name == "message":
-                raise AttributeError("a batch handler has ctx.messages, in the order of its events")
+                raise AttributeError(
+                    "a batch handler has no ctx.message; use ctx.messages, which is in the same order as the events"
+                )
             raise AttributeError(f"{type(self).__name__} has no {name!r}")
 
 
 class BatchContext(_BatchContextBase[D]):
-    """The context of a synchronous batch handler: one transaction for all of its events.
+    """The ``ctx`` argument of a synchronous batch handler, which handles all of its events in one transaction.
 
-    ``messages`` are their envelopes, in the same order. ``attempt`` can be above 1 only if the call has a single message.
+    ``messages`` holds the events' envelopes, in the same order as the events. ``attempt`` can be above 1 only if the batch has
+    a single message.
     """
 
     @property
     def timers(self) -> ContextTimers:
-        """As ``Context.timers``; ``set`` needs a ``cause``."""
+        """Sets and cancels named timers as ``Context.timers`` does, except that ``set`` needs a ``cause``."""
         return ContextTimers(self._scope.extension("timers"), is_batch=True)
 
 
 class AsyncBatchContext(_BatchContextBase[D]):
-    """``BatchContext`` for coroutines."""
+    """The ``ctx`` argument of an asynchronous batch handler. It works like ``BatchContext``."""
 
     @property
     def timers(self) -> AsyncContextTimers:
-        """As ``AsyncContext.timers``; ``set`` needs a ``cause``."""
+        """Sets and cancels named timers as ``AsyncContext.timers`` does, except that ``set`` needs a ``cause``."""
         return AsyncContextTimers(self._scope.extension("timers"), is_batch=True)
 
 
@@ -314,11 +326,11 @@ class BatchCausationTracker:
         message. Raises InvalidEvent if ``cause`` does not identify exactly one message."""
         place = self._places.get(id(cause), -1)
         if place is None:
-            raise InvalidEvent("cause: several messages of this call share this object as their event; give ctx.messages[n]")
+            raise InvalidEvent("cause: several messages in this batch share this event object; pass ctx.messages[n]")
         if place < 0:
             raise InvalidEvent(
-                f"cause: this {type(cause).__qualname__} is none of this call's events, nor one of ctx.messages; "
-                f"give that object itself, not a copy"
+                f"cause: this {type(cause).__qualname__} is neither one of this batch's events nor one of ctx.messages; pass "
+                "the object itself, not a copy"
             )
         return place, self._counts[place]
 
@@ -327,7 +339,9 @@ class BatchCausationTracker:
 
 
 def second_reply() -> EffectNotAllowed:
-    return EffectNotAllowed("ctx.reply twice in one run: a request has one answer; use ctx.emit for further events")
+    return EffectNotAllowed(
+        "ctx.reply was called twice, but a request can have only one reply; use ctx.emit for further events"
+    )
 
 
 def not_allowed(what: str) -> EffectNotAllowed:

@@ -39,7 +39,8 @@ class Unset(enum.Enum):
 
 
 UNSET: Final = Unset.UNSET
-"""The default of ``key``: takes the key that the event declares. ``None`` means that the event has no key."""
+"""The default value of the ``key`` parameter, which selects the key that the event class declares. ``None`` instead means that
+the event has no key."""
 
 
 class NotDone(enum.Enum):
@@ -49,7 +50,8 @@ class NotDone(enum.Enum):
 
 
 NOT_DONE: Final = NotDone.NOT_DONE
-"""Returned by the ``if_unknown`` function of ``ctx.once``: the outside call had no effect, so make it again."""
+"""The value that an ``if_unknown`` function of ``ctx.once`` returns if the external call had no effect and should be made
+again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,10 +87,10 @@ class EventType:
 
 
 class Tombstone:
-    """An event without a body: the entity ``key`` no longer exists (for compacted topics). It differs from ``b""`` and from
-    JSON's ``null``.
+    """An event without a body, which marks the entity ``key`` as deleted in a compacted topic. A missing body differs from
+    ``b""`` and from JSON ``null``.
 
-    ``type`` is a type name, or a class with ``@event``, whose type, version and topic the tombstone takes.
+    ``type`` is a type name, or an ``@event`` class whose type, version and topic the tombstone uses.
     """
 
     __slots__ = ("key", "type")
@@ -112,35 +114,40 @@ def event(
     codec: Literal["avro", "json-schema"] | type[Any] | None = None,
     sequence: str | None = None,
 ) -> Callable[[type[E]], type[E]]:
-    """Marks a dataclass, a msgspec Struct or a pydantic model as an event. Write it above ``@dataclass``.
+    """Marks a dataclass, a msgspec Struct or a pydantic model as an event. Place the decorator above ``@dataclass``.
 
-    A subclass of ``bytes`` is an event whose body is exactly those bytes, in any format.
+    You can also mark a subclass of ``bytes``. The event's body is then exactly those bytes, in any format.
 
     Args:
-        type: The type's name on the wire, such as ``order.placed``: 1 to 255 printable characters.
-        version: Raise it (1 to 2**31 - 1) when a field is removed, renamed or gets another type.
-        key: The attribute that identifies the event's entity, or a function of the event that returns it. Events of one key
-            stay in order.
-        topic: 1 to 249 of the characters ``A-Z a-z 0-9 . _ -``. By default ``<service>.events``.
-        strict: Lets transactions that add events of the same key wait for each other, so their order is that of the commits.
-        oldest: No message of an earlier version can arrive any more, so it needs no upcaster to this one.
-        codec: Sends the body in Confluent's wire format, with a schema registry: ``"avro"``, ``"json-schema"``, or a Protobuf
-            message class with the same field names. By default the body is plain JSON.
-        sequence: The attribute that counts the changes of the entity ``key``: 1, 2, 3. Consumers ignore an event unless its
-            number is higher than the last that they handled. See ``gap`` of ``Service.consumer`` for missing numbers.
+        type: The type name in the message, such as ``order.placed``: 1 to 255 printable characters.
+        version: The event's version, 1 to 2**31 - 1. Increase it when you remove or rename a field, or change a field's type.
+        key: The attribute that identifies the event's entity, or a function that takes the event and returns the key. Events
+            with the same key stay in order.
+        topic: The topic's name, 1 to 249 of the characters ``A-Z a-z 0-9 . _ -``. The default is ``<service>.events``.
+        strict: If True, transactions that add events with the same key wait for each other, so that the events are in commit
+            order.
+        oldest: Pass True if messages of earlier versions can no longer arrive, so that no upcaster to this version is needed.
+        codec: Sends the body in the Confluent wire format, using a schema registry: ``"avro"``, ``"json-schema"``, or a
+            Protobuf message class with the same field names. By default the body is plain JSON.
+        sequence: The attribute that numbers the changes of the entity ``key``: 1, 2, 3. A consumer ignores an event unless its
+            number is higher than the last number handled. For missing numbers, see ``gap`` in ``Service.consumer``.
 
     Raises:
-        ConfigError: For a class of another kind, for ``@dataclass`` above ``@event``, for an unknown key attribute, and for
-            names or versions out of range.
+        ConfigError: If the class is of an unsupported kind, if ``@dataclass`` is above ``@event``, if the key attribute does
+            not exist, or if a name or version is out of range.
     """
     if type.__class__ is not str or not 1 <= len(type) <= TYPE_MAX or not type.isprintable():
         raise ConfigError(f"@event needs a type of 1 to {TYPE_MAX} characters, such as 'order.created', not {type!r}")
     if version.__class__ is not int or not 1 <= version <= VERSION_MAX:
-        raise ConfigError(f"@event({type!r}): version is a whole number from 1 on, not {version!r}")
+        raise ConfigError(f"@event({type!r}): version must be a positive integer, not {version!r}")
     if topic is not None and not is_topic(topic):
-        raise ConfigError(f"@event({type!r}): a topic is 1 to {TOPIC_MAX} of A-Z a-z 0-9 . _ -, not {topic!r:.80}")
+        raise ConfigError(
+            f"@event({type!r}): topic must consist of 1 to {TOPIC_MAX} of the characters A-Z a-z 0-9 . _ -, not {topic!r:.80}"
+        )
     if codec not in (None, "avro", "json-schema") and not hasattr(codec, "FromString"):
-        raise ConfigError(f"@event({type!r}): codec is 'avro', 'json-schema' or a class that protoc generated, not {codec!r}")
+        raise ConfigError(
+            f"@event({type!r}): codec must be 'avro', 'json-schema' or a class that protoc generated, not {codec!r}"
+        )
 
     def mark(cls: Any) -> Any:
         fields = _field_names(cls, type)
@@ -148,7 +155,7 @@ def event(
             raise ConfigError(f"@event({type!r}): a subclass of bytes is sent as it is; remove codec=")
         if isinstance(key, str) and key not in fields and not hasattr(cls, key):
             raise ConfigError(
-                f"@event({type!r}): key={key!r} is no attribute of {cls.__qualname__}; it has {', '.join(fields)}"
+                f"@event({type!r}): key={key!r} is not an attribute of {cls.__qualname__}; it has {', '.join(fields)}"
             )
         if sequence is not None and (key is None or (sequence not in fields and not hasattr(cls, sequence))):
             raise ConfigError(f"@event({type!r}): sequence={sequence!r} needs key=, and must be one of {', '.join(fields)}")
@@ -167,19 +174,20 @@ def command(
     receiver: str | None = None,
     oldest: bool = False,
 ) -> Callable[[type[E]], type[E]]:
-    """Marks a class as a command: a message that exactly one consumer must carry out. Send it with ``outbox.add``, or with
-    ``Service.ask`` to get an answer.
+    """Marks a class as a command, which is a message that exactly one consumer must carry out. Send a command with
+    ``outbox.add``, or with ``Service.ask`` to get a reply.
 
     Args:
-        type: The type's name on the wire, such as ``stock.reserve``.
+        type: The type name in the message, such as ``stock.reserve``.
         version: As in ``event``.
         key: As in ``event``.
-        topic: By default the type's name.
-        receiver: The name of the only service that may handle it. Give it if caller and receiver are separate applications.
+        topic: The topic's name. The default is the type name.
+        receiver: The name of the only service that may handle the command. Set it if the caller and the receiver are separate
+            applications.
         oldest: As in ``event``.
 
     Raises:
-        ConfigError: As ``event`` does.
+        ConfigError: In the same cases as ``event``.
     """
     as_event: Any = event(type, version=version, key=key, topic=type if topic is None else topic, oldest=oldest)
 
@@ -195,7 +203,9 @@ def describe(cls: type[Any]) -> EventType:
     declared = find_event_type(cls)
     if declared is None:
         name = getattr(cls, "__qualname__", repr(cls))
-        raise ConfigError(f"{name} is no event: put @event('type.name') above it (a parent's mark does not count)")
+        raise ConfigError(
+            f"{name} is not an event: decorate it with @event('type.name') (the decorator is not inherited from a parent class)"
+        )
     return declared
 
 
@@ -203,7 +213,7 @@ def find_event_type(cls: type[Any]) -> EventType | None:
     """Returns the declaration of ``cls`` as ``describe`` does, or None if the class is not an event."""
     declared: EventType | None = getattr(cls, "__dict__", {}).get(_MARK)
     if declared is not None and declared.cls is not cls:  # @dataclass(slots=True) above @event made the class anew
-        raise ConfigError(f"{cls.__qualname__}: @event({declared.type!r}) stands above @dataclass, not below it")
+        raise ConfigError(f"{cls.__qualname__}: @event({declared.type!r}) must be placed above @dataclass, not below it")
     return declared
 
 
@@ -215,7 +225,7 @@ def is_pydantic(cls: type[Any]) -> bool:
 def check_consumer_name(name: str) -> None:
     """Raises ConfigError unless ``name`` can be a consumer's."""
     if not re.fullmatch(r"[a-zA-Z0-9][a-zA-Z0-9._-]{0,99}", name):
-        raise ConfigError(f"a consumer's name is 1 to 100 letters, digits, '.', '_' or '-', not {name!r}")
+        raise ConfigError(f"a consumer's name must be 1 to 100 letters, digits, '.', '_' or '-', not {name!r}")
 
 
 def is_topic(name: str) -> bool:
@@ -250,6 +260,6 @@ def _field_names(cls: Any, type_name: str) -> tuple[str, ...]:
         if "__dataclass_fields__" in cls.__dict__:
             return tuple(cls.__dict__["__dataclass_fields__"])
     raise ConfigError(
-        f"@event({type_name!r}) stands above @dataclass, or on a msgspec.Struct or a pydantic model; "
+        f"@event({type_name!r}) must be placed above @dataclass, or on a msgspec.Struct or a pydantic model; "
         f"{getattr(cls, '__qualname__', cls)!r} is none of these (yet)"
     )

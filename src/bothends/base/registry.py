@@ -103,7 +103,11 @@ class ConfluentRegistryClient:
             answer = json.loads(body)
             return None if answer.get("error_code") in missing else answer[field]
         except (ValueError, KeyError, AttributeError):
-            fix = "`bothends contracts check` names the break" if status == 409 else "check registry_url, and the registry"
+            fix = (
+                ("`bothends contracts check` shows the incompatible change")
+                if status == 409
+                else "check registry_url, and the registry"
+            )
             raise RegistryError(
                 f"{self.url}{path} answered {status}: {body[:200].decode(errors='replace')!r}; {fix}",
                 refused=status in (409, 422),
@@ -128,7 +132,7 @@ class ConfluentRegistryClient:
             with response:
                 return response.status, response.read(_ANSWER_BYTES_MAX)
         except (OSError, HTTPException, ValueError) as error:
-            raise RegistryError(f"{self.url} does not answer: {error}; check registry_url, and the registry") from error
+            raise RegistryError(f"{self.url} is not responding: {error}; check registry_url, and the registry") from error
 
 
 def _fingerprint(avro: str) -> bytes:

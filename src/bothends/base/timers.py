@@ -18,14 +18,15 @@ from bothends.errors import InvalidEvent
 NAME_MAX = 255
 _EPOCH = datetime.fromtimestamp(0, UTC)
 _INSTEAD = {
-    "id": "a timer's name identifies it, and each set makes a new id for its event",
+    "id": "a timer is identified by its name, and each call of set generates a new event id",
     "delay": "write after=",
     "deliver_at": "write at=",
 }
 
 
 class TimerOptions(TypedDict, total=False):
-    """The options of a timer's event: the parameters of ``Outbox.add``, without ``id``, ``delay`` and ``deliver_at``."""
+    """The options for a timer's event, which are the keyword parameters of ``Outbox.add`` except ``id``, ``delay`` and
+    ``deliver_at``."""
 
     key: str | Unset | None
     type: str
@@ -58,7 +59,7 @@ def timer_call(
     """Validates the arguments of ``timers.set``. Raises InvalidEvent for a wrong name or time, and TypeError for an unknown
     option."""
     if unknown := sorted(options.keys() - TimerOptions.__annotations__.keys()):
-        instead = _INSTEAD.get(unknown[0], f"there are {', '.join(TimerOptions.__annotations__)}")
+        instead = _INSTEAD.get(unknown[0], f"the options are {', '.join(TimerOptions.__annotations__)}")
         raise TypeError(f"timers.set has no option {unknown[0]!r}: {instead}")
     check_name(name)
     if (after is None) == (at is None):
@@ -76,16 +77,16 @@ def timer_call(
 def check_name(name: object) -> None:
     """Raises InvalidEvent unless ``name`` is a valid timer name: text of 1 to ``NAME_MAX`` characters."""
     if not isinstance(name, str):
-        raise InvalidEvent(f"a timer's name is a str, got {type(name).__qualname__}; write name=f'remind-{{id}}'")
+        raise InvalidEvent(f"a timer's name must be a str, got {type(name).__qualname__}; write name=f'remind-{{id}}'")
     if not 0 < len(name) <= NAME_MAX:
-        raise InvalidEvent(f"a timer's name has 1 to {NAME_MAX} characters, not {len(name)}")
+        raise InvalidEvent(f"a timer's name must have 1 to {NAME_MAX} characters, not {len(name)}")
     if "\0" in name or any("\ud800" <= character <= "\udfff" for character in name):
-        raise InvalidEvent("a timer's name holds a NUL or a lone surrogate, which is no text")
+        raise InvalidEvent("a timer's name contains a NUL character or a lone surrogate, which is not allowed")
 
 
 def _from_now(field: str, duration: object) -> RelativeOrAbsoluteTime:
     if not isinstance(duration, timedelta):
-        raise InvalidEvent(f"{field} is a timedelta, such as timedelta(minutes=5); got {type(duration).__qualname__}")
+        raise InvalidEvent(f"{field} must be a timedelta, such as timedelta(minutes=5); got {type(duration).__qualname__}")
     if duration > LIMITS.delay:
         raise InvalidEvent(f"{field} is {duration.days} days, the limit is {LIMITS.delay.days}")
     return RelativeOrAbsoluteTime(after_s=max(0.0, duration.total_seconds()))
@@ -93,7 +94,7 @@ def _from_now(field: str, duration: object) -> RelativeOrAbsoluteTime:
 
 def _at(field: str, time: object) -> RelativeOrAbsoluteTime:
     if not isinstance(time, datetime):
-        raise InvalidEvent(f"{field} is a datetime, got {type(time).__qualname__}")
+        raise InvalidEvent(f"{field} must be a datetime, got {type(time).__qualname__}")
     if time.utcoffset() is None:
         raise InvalidEvent(f"{field} has no time zone; use datetime.now(timezone.utc) + ...")
     if time - datetime.now(UTC) > LIMITS.delay:
@@ -103,14 +104,14 @@ def _at(field: str, time: object) -> RelativeOrAbsoluteTime:
 
 @dataclass(frozen=True, slots=True)
 class TimerSet:
-    """What ``Timers.set`` has done."""
+    """The result of ``Timers.set``."""
 
     id: str
-    """The id of the event that fires, unless the timer is set again or cancelled."""
+    """The id of the event that the timer will publish, unless the timer is set again or cancelled."""
     due_at: datetime
-    """When it is due, in UTC and by the database's clock."""
+    """The time at which the timer is due, in UTC and by the database's clock."""
     moved: bool
-    """True if a timer of this name was waiting, and has been moved. False if a new one has begun."""
+    """True if a pending timer with this name was rescheduled, and False if a new timer was created."""
 
 
 class RelativeOrAbsoluteTime(NamedTuple):
@@ -159,7 +160,9 @@ class _ContextTimersBase:
     def _set(self, call: SetTimerArguments, cause: object) -> Any:
         if self._is_batch:
             if cause is None:
-                raise InvalidEvent("a batch handler says whose timer it is: ctx.timers.set(event, cause=..., name=...)")
+                raise InvalidEvent(
+                    "in a batch handler, pass the event that the timer belongs to: ctx.timers.set(event, cause=..., name=...)"
+                )
             call.options["cause"] = cause
         elif cause is not None:
             raise InvalidEvent("cause= is for batch handlers; this handler's message is the cause, so leave it out")
@@ -167,8 +170,8 @@ class _ContextTimersBase:
 
 
 class ContextTimers(_ContextTimersBase):
-    """Sets and cancels the service's timers in a handler's transaction, at once. With ``effects=True`` both raise
-    EffectNotAllowed before ``ctx.begin()``."""
+    """Sets and cancels the service's timers in a handler's transaction. Each call writes to the database immediately. In a
+    handler with ``effects=True``, both methods raise EffectNotAllowed before ``ctx.begin()``."""
 
     def set(
         self,
@@ -181,8 +184,8 @@ class ContextTimers(_ContextTimersBase):
         cause: object = None,
         **options: Unpack[TimerOptions],
     ) -> TimerSet:
-        """Sets a timer as ``Timers.set`` does, with its parameters. The event gets its id, correlation id and causation id as
-        from ``ctx.emit``, so a batch handler must give its ``cause``."""
+        """Sets a timer in the handler's transaction, with the parameters of ``Timers.set``. The event gets its id, correlation
+        id and causation id in the same way as with ``ctx.emit``, so a batch handler must pass ``cause``."""
         done: TimerSet = self._set(timer_call(event, name, after, at, at_latest, options), cause)
         return done
 
@@ -194,7 +197,7 @@ class ContextTimers(_ContextTimersBase):
 
 
 class AsyncContextTimers(_ContextTimersBase):
-    """``ContextTimers`` for coroutines. A call that is not awaited fails the run."""
+    """The asynchronous version of ``ContextTimers``. If the handler does not await a call, the attempt fails."""
 
     def set(
         self,
@@ -207,7 +210,7 @@ class AsyncContextTimers(_ContextTimersBase):
         cause: object = None,
         **options: Unpack[TimerOptions],
     ) -> Coroutine[Any, Any, TimerSet]:
-        """As ``ContextTimers.set``, with its parameters."""
+        """Sets a timer in the handler's transaction, with the parameters of ``ContextTimers.set``."""
         setting: Coroutine[Any, Any, TimerSet] = self._set(timer_call(event, name, after, at, at_latest, options), cause)
         return setting
 

@@ -13,30 +13,30 @@ F = TypeVar("F", bound=Callable[[Any], Any])
 
 
 def upcast(old: type[Any], new: type[Any], *, may_drop: bool = False) -> Callable[[F], F]:
-    """Registers the function that turns an event into its next version. Handlers of ``new`` then get old events too.
+    """Registers a function that converts an event to its next version. Handlers of ``new`` then receive old events too.
 
     The function may run several times for one message, so it must do no I/O. If it raises, the message becomes a dead
     letter with the reason ``schema``.
 
     Args:
         old: The class of the function's argument.
-        new: The class of its result: the same type, one version higher.
-        may_drop: The function may return None, and the message is then ignored.
+        new: The class of the function's result: the same event type, one version higher.
+        may_drop: If True, the function may return None, and the message is then ignored.
 
     Raises:
-        ConfigError: If the classes are not consecutive versions of one type, and for a second upcaster to ``new``.
+        ConfigError: If the classes are not consecutive versions of one type, or if ``new`` already has an upcaster.
     """
     return _registering("up", describe(old), describe(new), may_drop)
 
 
 def downcast(new: type[Any], old: type[Any]) -> Callable[[F], F]:
-    """Registers the function that turns an event into its previous version. Both versions are then published, in one message.
+    """Registers a function that converts an event to its previous version. Both versions are then published in one message.
 
-    Write it in the module of ``new``, so that every producer imports it.
+    Define the function in the same module as ``new``, so that every producer imports it.
 
     Args:
         new: The class of the function's argument.
-        old: The class of its result: the same type, one version lower.
+        old: The class of the function's result: the same event type, one version lower.
 
     Raises:
         ConfigError: If the classes are not consecutive versions of one type, have a ``codec``, or have a downcaster already.

@@ -36,9 +36,10 @@ from bothends.core.retry import DELAY_MAX_S, Retry
 from bothends.errors import HandlerEndedTransaction, NotSent, Permanent, RetryAfter, Transient, Unavailable, Undecodable
 
 SHARED_CONSUMER_REMEDY = (
-    "in a rolling release, nothing: this ends with the old workers. If one is a copy, stop it, and give its Service another "
-    'name and its consumers start="latest". `consumers reset` brings back the events that the copy ignored, but not '
-    "those that it handled: the inbox does not know who handled an event, so find and repair those from your own tables"
+    "during a rolling release, do nothing: the warning ends when the old workers stop. If one application is a copy of the "
+    'other, stop the copy, rename its Service, and set start="latest" on its consumers. `consumers reset` redelivers the '
+    "events that the copy ignored, but not the events that it handled: the inbox does not record which application handled an "
+    "event, so find and repair those events from your own tables"
 )
 """What to do when workers of two applications belong to one consumer."""
 
@@ -139,7 +140,7 @@ def decide_crash(retry: Retry, *, attempts: int, crashes: int, history: str = "[
     message. Returns None if the message may run again."""
     if retry.crashes is None or crashes < retry.crashes:
         return None
-    text = f"the process died {crashes} times while it ran this message alone"
+    text = f"the process died {crashes} times while it was handling only this message"
     return FailureDecision(
         fate="dead",
         reason="worker_lost",

@@ -43,8 +43,8 @@ class RateLimit(NamedTuple):
         match = _RATE.fullmatch(text) if isinstance(text, str) else None
         if match is None or (window_s := int(match[2] or 1) * _UNITS_S[match[3]]) > _WINDOW_MAX_S:
             raise ConfigError(
-                f"{text!r:.60} is no rate; write a whole number for a time of up to 31 days, such as 100/s, 5/10s, 600/min, "
-                "1000/h or 50/d"
+                f"{text!r:.60} is not a valid rate; write a whole number per period of up to 31 days, such as 100/s, 5/10s, "
+                "600/min, 1000/h or 50/d"
             )
         return cls(int(match[1]), float(window_s))
 
@@ -70,7 +70,7 @@ class RateAndConcurrencyBounds(NamedTuple):
     def check(self) -> None:
         """Raises ConfigError unless at least one bound is set and each is valid."""
         if self.rate is None and self.running is None:
-            raise ConfigError("it limits nothing; give a rate such as 100/s, a number for running, or both")
+            raise ConfigError("neither rate nor running is set; give a rate such as 100/s, a number for running, or both")
         if self.rate is not None:
             RateLimit.parse(self.rate)
         if self.running is not None and (type(self.running) is not int or not 1 <= self.running <= RUNNING_MAX):
@@ -86,21 +86,24 @@ class RateAndConcurrencyBounds(NamedTuple):
 
 @dataclass(frozen=True)
 class Limit:
-    """Limits the runs of all handlers that are given a limit of this name, on all workers of one database.
+    """A rate limit or concurrency limit for handler calls. All handlers that use a limit with the same name share it, across
+    all workers that use the same database.
 
-    A message that is over a limit waits without using a retry, and later messages of its key wait behind it.
+    A message that would exceed a limit waits without using a retry, and later messages with the same key wait behind it.
 
     Args:
         name: 1 to 100 letters, digits, ``.``, ``_`` and ``-``.
-        rate: Most runs in any such time, of up to 31 days: ``100/s``, ``5/10s``, ``600/min``, ``1000/h``, ``50/d``. They are
-            spread evenly, and reach up to 94 % of it. Each attempt counts, and each message of a batch handler's call.
-        running: Most runs at once, 1 to 10,000.
-        by: A field of the event, or a function of it. Each value then has the whole limit for itself. A value is a text, a
-            number, a UUID, a date, an enum's member or None; with any other, or if the function raises, the message is dead.
+        rate: The maximum number of handler calls in any period of the given length, which can be up to 31 days: ``100/s``,
+            ``5/10s``, ``600/min``, ``1000/h``, ``50/d``. Calls are spread evenly, and reach up to 94 % of the rate. Every
+            attempt counts, and so does every message in a batch handler's call.
+        running: The maximum number of concurrent handler calls, 1 to 10,000.
+        by: An event field's name, or a function that takes the event. The limit then applies separately to each value. A value
+            must be a string, a number, a UUID, a date, an enum member or None. For any other value, or if the function raises
+            an exception, the message becomes a dead letter.
 
     Raises:
-        ConfigError: For a wrong name, rate or number, an ``async def`` as ``by``, and if neither ``rate`` nor ``running``
-            is given.
+        ConfigError: If the name, rate or number is invalid, if ``by`` is an ``async def`` function, or if neither ``rate`` nor
+            ``running`` is given.
     """
 
     name: str
@@ -112,7 +115,7 @@ class Limit:
     def __post_init__(self) -> None:
         name: object = self.name
         if not isinstance(name, str) or not _NAME.fullmatch(name):
-            raise ConfigError(f"{name!r:.120} is no name for a limit; use 1 to 100 letters, digits, '.', '_' and '-'")
+            raise ConfigError(f"{name!r:.120} is not a valid limit name; use 1 to 100 letters, digits, '.', '_' and '-'")
         try:
             RateAndConcurrencyBounds(self.rate, self.running).check()
         except ConfigError as error:
@@ -123,7 +126,7 @@ class Limit:
 
 def find_mistake_in_by(by: object) -> str | None:
     if not (by is None or callable(by) or (isinstance(by, str) and by.isidentifier())):
-        return f"by={by!r:.60} is no field's name; give one, or a function of the event"
+        return f"by={by!r:.60} is not a valid field name; give a field name or a function of the event"
     if inspect.iscoroutinefunction(by):
         return "by= is never awaited; give a field's name, or a function that is not `async def`"
     return None
@@ -161,7 +164,7 @@ def limits_of(where: str, given: object) -> tuple[Limit, ...]:
     anything else."""
     limits = given if isinstance(given, Sequence) and not isinstance(given, str) else () if given is None else (given,)
     if not all(isinstance(limit, Limit) for limit in limits):
-        raise ConfigError(f"{where}: limit={given!r:.80} is no Limit, nor a list of them; write Limit('name', rate='100/s')")
+        raise ConfigError(f"{where}: limit={given!r:.80} is not a Limit or a list of Limits; write Limit('name', rate='100/s')")
     return tuple(limits)
 
 
@@ -176,5 +179,5 @@ def text_of_value(value: object) -> str:
     if isinstance(value, enum.Enum):
         value = value.value
     if not (value is None or isinstance(value, str | int | float | Decimal | UUID | date)):
-        raise TypeError(f"its value is of type {type(value).__name__}; give a text, a number, a UUID, a date or None")
+        raise TypeError(f"its value is of type {type(value).__name__}; give a string, a number, a UUID, a date or None")
     return "" if value is None else str(value)

@@ -42,8 +42,10 @@ def find_doubt(reason: str, calls: Mapping[str, str]) -> str | None:
     if nothing suggests that it has."""
     for name, state in calls.items():
         if state not in _WITHOUT_EFFECT:
-            return f"the outside call {name!r} {'has' if state == OutsideCallStatus.COMPLETED.value else 'may have'} happened"
-    return f"the reason {reason} says that its effect may have happened" if reason in DOUBTFUL_REASONS else None
+            return f"the external call {name!r} {'has' if state == OutsideCallStatus.COMPLETED.value else 'may have'} happened"
+    return (
+        (f"the reason {reason} indicates that the handler's effect may have happened") if reason in DOUBTFUL_REASONS else None
+    )
 
 
 def has_committed(history: str) -> bool:

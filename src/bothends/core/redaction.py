@@ -180,8 +180,8 @@ class Redactor:
         for value in marked:
             if (value.place, value.text) not in known:
                 raise ConfigError(
-                    f"{value.text[:40]!r} stands for no value of the field {'.'.join(value.path)!r}; leave a numbered "
-                    f"placeholder in its field, or write the real value"
+                    f"{value.text[:40]!r} is not a placeholder for a value of the field {'.'.join(value.path)!r}; keep each "
+                    "numbered placeholder in its original field, or write the real value"
                 )
         return _replaced(edited, [(value, known[value.place, value.text]) for value in marked])
 

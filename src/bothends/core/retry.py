@@ -23,31 +23,35 @@ DELAY_MAX_S = 7 * 24 * 3600.0
 @with_mode
 @dataclass(frozen=True)
 class Retry:
-    """Says how often and when to retry.
+    """A retry policy, which defines how often and when a failed message is retried.
 
-    The delay after the n-th failed run is ``first_s * factor ** (n - 1)`` seconds, at most ``cap_s``, and shortened at random
-    by up to a quarter.
+    The delay after the n-th failed attempt is ``first_s * factor ** (n - 1)`` seconds, capped at ``cap_s``, and randomly
+    shortened by up to a quarter.
 
     Args:
-        attempts: All runs, the first included: 1 means no retry, None no limit.
-        first_s: Seconds before the first retry, 0 or more.
-        factor: Growth of the delay, 1 or more.
+        attempts: The total number of attempts, including the first. 1 means no retry, and None means no limit.
+        first_s: The number of seconds before the first retry, 0 or more.
+        factor: The factor by which the delay grows, 1 or more.
         cap_s: The longest delay in seconds, at most 604,800 (seven days).
-        then: What happens to the key after a dead letter: ``"pass"`` goes on with its later messages, ``"hold"`` lets them
-            wait.
-        crashes: How often the process may die while it runs this message alone, before the message is dead. None: no limit.
-        permanent: Exceptions for which a retry cannot help, besides ``Permanent``.
-        transient: Exceptions that are retried although ``permanent`` names a class above them.
-        unavailable: Exceptions that mean that another system is down, besides ``Unavailable``. They use no attempt. If
-            ``permanent`` or ``transient`` names a nearer class of the error, that decides.
-        patience_s: Seconds for which a message may find a system unavailable before its failures use attempts.
-        by: A field of the event, or a function of it, that tells which host a message calls, such as ``"tenant_id"``. An outage
-            then holds back only the messages with the same value. The default is the ``by`` of the handler's limit.
-        mode: Deprecated, and without effect.
+        then: What happens to later messages with the same key after a message becomes a dead letter. With ``"pass"`` they are
+            handled, and with ``"hold"`` they wait.
+        crashes: The number of process crashes after which a message becomes a dead letter. A crash counts only if the process
+            was handling no other message. None means no limit.
+        permanent: Exception classes for which a retry cannot help, in addition to ``Permanent``.
+        transient: Exception classes that are retried even though one of their base classes is in ``permanent``.
+        unavailable: Exception classes that mean that an external system is down, in addition to ``Unavailable``. Such an error
+            does not use a retry. If ``permanent`` or ``transient`` lists a more specific class of the error, that list takes
+            precedence.
+        patience_s: The number of seconds for which a message can wait for an unavailable system before its failures count as
+            attempts.
+        by: An event field's name such as ``"tenant_id"``, or a function that takes the event, whose value identifies the host
+            that a message calls. An outage then delays only the messages with the same value. The default is the ``by`` of the
+            handler's limit.
+        mode: Deprecated; it has no effect.
 
     Raises:
-        ValueError: For numbers out of range, for a wrong ``by``, and for an entry of ``unavailable`` that is no class of
-            exceptions or is in another list too.
+        ValueError: If a number is out of range, if ``by`` is invalid, or if an entry of ``unavailable`` is not an exception
+            class or is also in another list.
     """
 
     attempts: int | None = 5
@@ -66,28 +70,30 @@ class Retry:
 
     def __post_init__(self) -> None:
         if self.attempts is not None and (isinstance(self.attempts, bool) or self.attempts < 1):
-            raise ValueError(f"attempts counts runs in all: at least 1, or None (without end), not {self.attempts!r}")
+            raise ValueError(
+                f"attempts includes the first attempt, and must be at least 1 (or None for no limit), not {self.attempts!r}"
+            )
         if self.crashes is not None and self.crashes < 1:
-            raise ValueError(f"crashes must be at least 1 (or None: without end), not {self.crashes!r}")
+            raise ValueError(f"crashes must be at least 1 (or None for no limit), not {self.crashes!r}")
         if not (0 <= self.first_s and 1 <= self.factor and 0 <= self.cap_s <= DELAY_MAX_S):
             raise ValueError(f"first_s >= 0, factor >= 1 and 0 <= cap_s <= {DELAY_MAX_S:.0f} are required")
         if not self.patience_s >= 0:
-            raise ValueError(f"patience_s is a number of seconds, 0 or more, not {self.patience_s!r}")
+            raise ValueError(f"patience_s must be a number of seconds, 0 or more, not {self.patience_s!r}")
         if (mistake := find_mistake_in_by(self.by)) is not None:
             raise ValueError(mistake)
         if self.then not in ("pass", "hold"):
-            raise ValueError(f"then is 'pass' or 'hold', not {self.then!r}")
+            raise ValueError(f"then must be 'pass' or 'hold', not {self.then!r}")
         object.__setattr__(self, "permanent", tuple(self.permanent))
         object.__setattr__(self, "transient", tuple(self.transient))
         object.__setattr__(self, "unavailable", tuple(self.unavailable))
         for error_class in self.unavailable:
             if not _is_class_of_exceptions(error_class):
-                raise ValueError(f"unavailable takes classes of exceptions, such as [ConnectionError], not {error_class!r}")
+                raise ValueError(f"unavailable takes exception classes, such as [ConnectionError], not {error_class!r}")
             if error_class in (*self.permanent, *self.transient):
                 raise ValueError(f"{error_class.__name__} is in unavailable, and in permanent or transient: name it only once")
 
     def delay_s(self, failures: int, jitter: float) -> float:
-        """Returns the seconds to wait after ``failures`` failed runs (1 or more). ``jitter`` is a random number
+        """Returns the number of seconds to wait after ``failures`` failed attempts (1 or more). ``jitter`` is a random number
         in [0, 1)."""
         return Backoff(self.first_s, self.cap_s, self.factor).after(failures, jitter)
 

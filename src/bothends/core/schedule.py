@@ -37,7 +37,7 @@ class JobSchedule:
         if cron is not None and len(cron.split()) != 5:
             raise ConfigError(f"job {name}: cron= takes minute, hour, day, month and weekday, as in '30 2 * * *'")
         if missed not in ("latest", "all", "skip"):
-            raise ConfigError(f"job {name}: missed= is 'latest', 'all' or 'skip', not {missed!r}")
+            raise ConfigError(f"job {name}: missed= must be 'latest', 'all' or 'skip', not {missed!r}")
         try:
             self._zone = UTC if timezone == "UTC" else ZoneInfo(timezone)
         except (KeyError, TypeError, ValueError, OSError) as error:
@@ -90,7 +90,7 @@ class JobSchedule:
             planned_times = CronSim(self._cron, self.local(time_s))
             return next(int(planned.timestamp()) for planned in planned_times if planned.timestamp() > time_s)
         except (CronSimError, StopIteration) as error:
-            raise ConfigError(f"job {self._name}: correct cron={self._cron!r}: {str(error) or 'it is never due'}") from error
+            raise ConfigError(f"job {self._name}: invalid cron={self._cron!r}: {str(error) or 'it is never due'}") from error
 
     def due(self, last_s: int, now_s: int) -> int | None:
         """Returns which planned time after ``last_s`` the job should run now, by its policy for missed runs, or None if none is

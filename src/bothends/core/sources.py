@@ -52,18 +52,18 @@ class WalUnavailableReason(enum.Enum):
     CREATING_SLOT = "the slot waits for open transactions", "end long transactions (pg_stat_activity), or wait"
     OVER_BUDGET = (
         "the WAL budget of {} MB was reached",
-        "see that the broker takes events as fast as they come, or raise wal_budget_mb",
+        "make sure that the broker accepts events as fast as they are added, or raise wal_budget_mb",
     )
     POOLED = (
         "the URL leads to a pooler, which has refused the replication connection",
         "start `bothends relay` with the server's own URL as its database_url",
     )
     # For these two, the relay stores the text of an error.
-    NO_HBA_ENTRY = "", "let the relay's role in with a line in pg_hba.conf, and reload the server"
+    NO_HBA_ENTRY = "", ("add a line to pg_hba.conf that allows the relay's role to connect, and reload the server")
     OTHER = (
         "",
-        "fix the reason given: the server must allow reading the log (wal_level = logical, a role with REPLICATION, a "
-        "free slot and WAL sender, a line in pg_hba.conf)",
+        "fix the reason given: the server must allow reading the write-ahead log (wal_level = logical, a role with "
+        "REPLICATION, a free slot and WAL sender, a line in pg_hba.conf)",
     )
 
     def __init__(self, text: str, remedy: str) -> None:
@@ -162,22 +162,22 @@ def plan(facts: WalPrerequisites, *, keeps: bool, messages: bool) -> RelaySource
             return RelaySourceDecision("poll", WalUnavailableReason.NO_FREE_SLOT.text)
         return RelaySourceDecision("create", "")
     if slot.lost:
-        return RelaySourceDecision("recreate", "the server has removed the log that the slot needed")
+        return RelaySourceDecision("recreate", "the server has removed WAL that the slot needed")
     if not slot.here:
-        return RelaySourceDecision("recreate", "the slot is another database's")
+        return RelaySourceDecision("recreate", "the slot belongs to another database")
     if messages and not slot.confirmed:
         return RelaySourceDecision("poll", WalUnavailableReason.SLOT_CREATED_ELSEWHERE.text)
     if facts.ahead:
-        return RelaySourceDecision("resume" if messages else "recreate", "the stored position belongs to another log")
+        return RelaySourceDecision("resume" if messages else "recreate", "the stored position belongs to another server's WAL")
     if facts.position is None:
         if messages:
             return RelaySourceDecision("resume", "")
-        return RelaySourceDecision("recreate", "no position was stored when the slot was made")
+        return RelaySourceDecision("recreate", "no position was stored when the slot was created")
     if facts.published != facts.read_under:
-        return RelaySourceDecision("recreate", "the publication was changed since")
+        return RelaySourceDecision("recreate", "the publication was changed after the position was stored")
     if slot.confirmed > facts.position:
         action: SourceAction = "resume" if messages else "recreate"
-        return RelaySourceDecision(action, "the slot was moved, or dropped and made again, by another client")
+        return RelaySourceDecision(action, "the slot was moved, or dropped and recreated, by another client")
     return RelaySourceDecision("resume", "")
 
 

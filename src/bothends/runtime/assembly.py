@@ -229,7 +229,7 @@ class RelayAndWorkerBuilder:
             raise ConfigError(f"the services {outbox.name} share one outbox, so only one of them can have a Celery application")
         second = next(iter(second_brokers), None)
         if not publishing and second is None:
-            _log.info("no_broker", outbox=outbox.name, effect="its jobs run; events that are added wait in the outbox")
+            _log.info("no_broker", outbox=outbox.name, effect="jobs still run; added events wait in the outbox")
             return RelayOrWorkerRunHandle(f"relay {outbox.name}", _idle)
         settings = publishing[0] if publishing else outbox.settings
         urls = set(map(need_broker, publishing))
@@ -238,7 +238,9 @@ class RelayAndWorkerBuilder:
             raise ConfigError(f"the services {outbox.name} share one outbox but name different brokers: {shown}")
         registries = {self._app.settings[service.name].registry_url for service in outbox.services} - {None}
         if len(registries) > 1:
-            raise ConfigError(f"the services {outbox.name} share one outbox but differ in registry_url; give them one")
+            raise ConfigError(
+                f"the services {outbox.name} share one outbox but differ in registry_url; give them the same value"
+            )
         # A broker in memory has no topics. So if a service without a broker adds an event after all, the relay holds it.
         broker = self.broker(settings) if publishing else open_broker("memory://no-broker")
         relay = Relay(

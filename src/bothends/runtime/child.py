@@ -89,8 +89,8 @@ def _need_real_threads() -> None:
     else:
         return
     raise ConfigError(
-        f"the application has let {library} replace Python's threads or queues, and relays and workers need real ones; "
-        "patch only in the entry point of your web server, which the module that declares your services must not import"
+        f"{library} has monkey-patched Python's threads or queues, but relays and workers need real threads; patch only in "
+        "your web server's entry point, and do not import that entry point from the module that declares your services"
     )
 
 

@@ -80,9 +80,9 @@ class MessageCountLogger:
             self._failures[failure_key] = _RepeatedFailureCount(now)
         fields["more_since"] = seen.since or None if seen else None
         if record.outcome == "apart":
-            _log.warning("batch_failed", **fields, effect="its messages are run one by one")
+            _log.warning("batch_failed", **fields, effect="the batch's messages are handled one by one")
         else:
-            _log.warning("run_failed", **fields, effect="it is tried again")
+            _log.warning("run_failed", **fields, effect="the message is retried")
 
     def run(self, stop: threading.Event, ready: threading.Event) -> None:
         ready.set()

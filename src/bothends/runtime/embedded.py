@@ -23,15 +23,15 @@ _log = logs.get("embedding")
 
 @contextlib.asynccontextmanager
 async def running(service: Service, *, relay: bool = True, workers: bool = True, metrics: bool = False) -> AsyncIterator[None]:
-    """Runs the service's relay and workers on threads of this process, and its asynchronous handlers on the running event
-    loop.
+    """Runs the service's relay and workers in threads of this process, and its asynchronous handlers on the running event loop.
 
-    They are ready when the block is entered, and finish their current messages when it ends (within ``stop_timeout_s``).
-    Signal handlers are not changed. With ``metrics`` their counters appear in the default registry of ``prometheus-client``.
+    The relay and workers are ready when the block is entered. When the block ends, they finish their current messages within
+    ``stop_timeout_s``. Signal handlers are not changed. With ``metrics``, their counters appear in the default
+    ``prometheus-client`` registry.
 
-    Raises ConfigError for a configuration that can never work. If a server cannot be reached, the block is still entered
-    after ten seconds, and the work begins when the server is back: an outage of the broker must not keep an application
-    from starting. Later errors are logged, and ``service.problems()`` returns them: call it in the application's readiness
+    Raises ConfigError for a configuration that can never work. If a server cannot be reached, the block is still entered after
+    ten seconds, and the work begins when the server is back, so that a broker outage does not prevent the application from
+    starting. Later errors are logged, and ``service.problems()`` returns them; call that method in the application's readiness
     probe.
     """
     if not relay and not workers:

@@ -110,8 +110,8 @@ class ChildProcessLeaseRenewer:
             "leases_not_renewed",
             child=self._child,
             error=error,
-            effect="a handler that holds the interpreter's lock for longer than lease_s may lose its transaction",
-            do="let the supervisor connect to the database as its workers do",
+            effect="a handler that holds the GIL for longer than lease_s may lose its transaction",
+            do="make sure that the supervisor can connect to the database in the same way as its workers",
         )
 
 

@@ -60,7 +60,7 @@ class HealthProbes:
                 drop()
                 raise
             if tables.refusal():
-                return hint("has tables that do not fit; see `bothends schema status`")
+                return hint("has incompatible tables; see `bothends schema status`")
             return hint("needs `bothends schema apply`") if tables.problem() else None
 
         self.servers[f"the database of {service}"] = ask
@@ -91,7 +91,7 @@ class HealthProbes:
     def away(self) -> list[str]:
         asking = self._asking
         silent = asking is not None and time.monotonic() - asking[1] > _PING_S
-        return list(dict.fromkeys([*self._away, f"{asking[0]} does not answer"])) if asking and silent else self._away
+        return list(dict.fromkeys([*self._away, f"{asking[0]} is not responding"])) if asking and silent else self._away
 
     def look(self) -> None:
         away = []
@@ -101,7 +101,7 @@ class HealthProbes:
                 problem = ask()
             except Exception as error:
                 _log.debug("probe_failed", server=name, error=error)
-                problem = "does not answer"
+                problem = "is not responding"
             away += [f"{name} {problem}"] if problem else []
         self._away = away
         self._asking = None

@@ -197,7 +197,9 @@ class WorkerProcessRecycler:
             if not self._has_complained:
                 self._has_complained = True
                 _log.warning(
-                    "replacement_waits", limit=limit, effect="this process works on until the one before it has finished"
+                    "replacement_waits",
+                    limit=limit,
+                    effect="this process keeps working until the previously replaced process has exited",
                 )
             return False
         self._begin(limit, runs=runs)

@@ -223,7 +223,7 @@ class Supervisor:
                 "child_killed",
                 child=child.assignment.name,
                 child_pid=child.process.pid,
-                effect="it was replaced and had finished its runs, but did not end",
+                effect="the process was replaced and had finished its handler calls, but did not exit",
                 do="look for a thread or a lifespan of the application that does not end",
             )
             self._kill(child)
@@ -236,7 +236,7 @@ class Supervisor:
                 child=child.assignment.name,
                 child_pid=child.process.pid,
                 silent_s=round(now - child.heard_at, 1),
-                effect="it is killed and started again",
+                effect="the process is killed and restarted",
             )
             child.process.kill()
             child.heard_at = now
@@ -247,7 +247,7 @@ class Supervisor:
                 child=child.assignment.name,
                 child_pid=child.process.pid,
                 waited_s=round(now - child.started_at),
-                effect="some or all of its work has not begun",
+                effect="the process has not started some or all of its work",
                 do="if no outage is logged, look for an import of the application that blocks",
             )
 
@@ -268,7 +268,7 @@ class Supervisor:
                     "child_computes",
                     child=child.assignment.name,
                     child_pid=pid,
-                    effect="a handler holds the interpreter's lock, so nothing else runs in this process until it returns",
+                    effect="a handler holds the GIL, so nothing else runs in this process until it returns",
                 )
         return computes
 
@@ -447,7 +447,7 @@ class Supervisor:
                     "child_killed",
                     child=child.assignment.name,
                     child_pid=child.process.pid,
-                    effect="it did not stop in time; its unfinished messages run again in another process",
+                    effect="the process did not stop in time; its unfinished messages run again in another process",
                 )
                 self._kill(child)
 

@@ -85,8 +85,8 @@ _log = logs.get("service")
 
 @dataclass(eq=False)
 class Consumer:
-    """One subscription of a service, with as many event types as it has handlers. Made by ``Service.consumer``, whose
-    parameters are its attributes."""
+    """A named subscription of a service, with one handler for each event type. Create a consumer with ``Service.consumer``;
+    that method's parameters become the consumer's attributes."""
 
     service: Service = field(repr=False)
     short_name: str
@@ -157,7 +157,8 @@ class Consumer:
 
     @property
     def name(self) -> str:
-        """``<service>.<consumer>``: the name of the consumer group and of the inbox, without the ``group_prefix``."""
+        """The full name ``<service>.<consumer>``, which names the consumer group and the inbox. It does not include the
+        ``group_prefix``."""
         return f"{self.service.name}.{self.short_name}"
 
     def former_names(self, prefix: str, *, own: bool = False) -> list[str]:
@@ -221,23 +222,25 @@ class Consumer:
         pipeline: bool = False,
         limit: Limit | Sequence[Limit] | None = None,
     ) -> HandlerDecorator[E]:
-        """Registers a handler for one event type: a function ``(event)`` or ``(event, ctx)``, or a coroutine function.
+        """Registers a handler for one event type. The handler is a function or coroutine function that takes ``(event)`` or
+        ``(event, ctx)``.
 
         Args:
             event: The event's class.
-            effects: The handler calls other systems. No transaction is open until it calls ``ctx.begin()``; before that it may
-                use ``ctx.once`` and ``ctx.reading()``.
-            batch: The handler gets a list of 1 to ``batch_max`` events in one transaction, without duplicates and in order
-                for each key. If it fails, each event is run again in a call of its own, and only the events that fail there
-                count a failed attempt.
-            pipeline: On PostgreSQL, ``ctx.connection.execute`` does not wait for an INSERT, UPDATE, DELETE or MERGE: the writes
-                of a batch are sent together. If one fails, or the handler reads its result, the batch runs again without a
-                pipeline, and no attempt is counted for that. Has no effect on SQLite.
-            limit: One ``Limit`` or several for this handler, besides those of its consumer.
+            effects: Pass True if the handler calls external systems. No transaction is open until the handler calls
+                ``ctx.begin()``; before that, it may use ``ctx.once`` and ``ctx.reading()``.
+            batch: Pass True to receive a list of 1 to ``batch_max`` events in one transaction, without duplicates and in order
+                for each key. If the call fails, the handler is called again for each event separately, and only the events that
+                fail then count a failed attempt.
+            pipeline: If True, on PostgreSQL, ``ctx.connection.execute`` does not wait for an INSERT, UPDATE, DELETE or MERGE,
+                and the writes of a batch are sent together. If a write fails, or the handler reads a write's result, the batch
+                runs again without a pipeline, which does not count as an attempt. The option has no effect on SQLite.
+            limit: One or more ``Limit`` objects for this handler, in addition to the consumer's limits.
 
         Raises:
-            ConfigError: For a second handler of the same type, for sync and async handlers in one consumer, for more than one
-                of ``effects``, ``batch`` and ``pipeline``, for a class without ``@event``, and for a wrong limit.
+            ConfigError: If the event type already has a handler, if the consumer would mix sync and async handlers, if more
+                than one of ``effects``, ``batch`` and ``pipeline`` is set, if the class has no ``@event``, or if a limit is
+                invalid.
         """
         argument: object = event
         if not isinstance(argument, type):
@@ -245,8 +248,8 @@ class Consumer:
             raise ConfigError(f"{named}: consumer.handle takes the event's class; write @{self.short_name}.handle(TheEvent)")
         if effects and batch:
             raise ConfigError(
-                f"{self.name}: effects=True and batch=True exclude each other: an outside call is kept per message; make it in "
-                f"a handler of one event"
+                f"{self.name}: effects=True and batch=True cannot be used together, because external calls are recorded per "
+                "message; make the call in a handler that takes a single event"
             )
         if pipeline and (effects or batch):
             raise ConfigError(
@@ -257,18 +260,20 @@ class Consumer:
         return (BatchHandlerDecorator if batch else HandlerDecorator)(self, event, effects, batch, pipeline, limits)
 
     def on_dead(self, event: type[object]) -> Callable[[F], F]:
-        """Registers a function ``(event, ctx, failure)`` that runs when the handler of this type has failed for good.
+        """Registers a function ``(event, ctx, failure)`` that runs when a message of this event type becomes a dead letter
+        because its handler failed.
 
-        Its writes and events are committed with the dead letter, at most once for each message, and never if an effect of the
-        message may have happened. If it fails, the dead letter is stored without them. ``failure`` is a ``HandlerFailure``;
-        it may be left out, and then ``ctx`` too.
+        The function's writes and events are committed together with the dead letter, at most once for each message. The
+        function does not run if an external effect of the message may have happened. If the function fails, the dead letter is
+        stored without the function's writes and events. ``failure`` is a ``HandlerFailure``. The function may omit ``failure``,
+        or both ``ctx`` and ``failure``.
 
         Args:
-            event: The class of a handler that is registered already.
+            event: An event class for which this consumer already has a handler.
 
         Raises:
-            ConfigError: Without such a handler, for a second function of the same type, and for one that is not sync or async
-                as the handlers are.
+            ConfigError: If the class has no handler, if it already has an ``on_dead`` function, or if the function is sync
+                while the handlers are async, or the reverse.
         """
         return build_on_dead_decorator(self, event)
 
@@ -295,9 +300,9 @@ class Consumer:
         if handler.event.type in self.handlers:
             raise ConfigError(f"consumer {self.name} has two handlers for {handler.event.type!r}")
         if self.handlers and handler.is_async != self.is_async:
-            raise ConfigError(f"consumer {self.name}: its handlers are all sync or all async; make a second consumer")
+            raise ConfigError(f"consumer {self.name}: its handlers must be all sync or all async; create a second consumer")
         if handler.effects and self.at_most_once:
-            raise ConfigError(f"consumer {self.name}: at_most_once and effects=True exclude each other")
+            raise ConfigError(f"consumer {self.name}: at_most_once and effects=True cannot be used together")
         check_limits_of_handler(self, handler)
         if handler.event.command:
             check_command(self, handler, self.service.name)
@@ -309,34 +314,38 @@ class Consumer:
 
 
 class Service:
-    """One service: its outbox, its inbox and its consumers. Reads no setting before the first I/O.
+    """Declares one service, with its outbox, its inbox and its consumers. Settings are not read until the first I/O.
 
     Args:
-        name: ``[a-z][a-z0-9-]*``, at most 63 characters.
-        database: URL of the database. Environment variables override it; ``bothends config`` shows the result.
-        broker: URL of the broker, likewise.
-        source: The CloudEvents source of its events. By default the name.
+        name: The service's name, which must match ``[a-z][a-z0-9-]*`` and have at most 63 characters.
+        database: The database URL. Environment variables override it; ``bothends config`` shows the value in effect.
+        broker: The broker URL. Environment variables override it too.
+        source: The CloudEvents source of the service's events. The default is the service's name.
         relay_source: How relays find events: ``auto``, ``poll``, ``wal`` or ``message``.
-        schema: PostgreSQL's schema for the tables of bothends.
-        publish: The retry policy for events that the broker refuses.
-        session_factory: Makes the SQLAlchemy session of one run. It is called with ``bind=`` the worker's own connection.
-        include: Modules that register handlers. Workers import them.
-        lifespan: Returns a context manager, synchronous or asynchronous, that opens what handlers need, once per process.
-            What it yields is ``ctx.resources``.
-        middleware: Functions ``(event, ctx, call_next)`` around each run, the first one outermost.
-        repeated_headers: False refuses an event with two headers of one name, for brokers that cannot carry them.
-        format: The JSON envelope that older consumers of its topics expect. Each body is written inside of it, and the
-            CloudEvents headers are sent as well.
-        replies: The topic for replies to ``ask``, such as ``orders.replies``; its name must end so. The service's workers
-            read it, as the consumer ``replies``.
-        redact: What the dashboard, commands, logs and traces must not show: names of fields and headers, compiled patterns,
-            and functions ``(path, text)`` that return the text to show.
-        debezium: True if Debezium publishes its events in place of a relay. ``add`` then refuses what only a relay can do.
-        outbox_keep: How long published events are kept, from a minute to ten years, so that they can be sent again. Relays
-            then list them in the topic ``TOPIC.bothends-manifests``, by which consumers find what never arrived.
+        schema: The PostgreSQL schema for the bothends tables.
+        publish: The retry policy for events that the broker rejects.
+        session_factory: Creates the SQLAlchemy session for a handler call. It is called with the worker's own connection as
+            ``bind=``.
+        include: The modules that register handlers. Workers import these modules.
+        lifespan: A function that returns a synchronous or asynchronous context manager, which opens the handlers' resources
+            once per process. Handlers get the yielded value as ``ctx.resources``.
+        middleware: Functions ``(event, ctx, call_next)`` that wrap each handler call. The first function is the outermost.
+        repeated_headers: Pass False to reject events that have two headers with the same name, for brokers that do not support
+            repeated headers.
+        format: The JSON envelope that existing consumers of the service's topics expect. Each body is wrapped in this envelope,
+            and the CloudEvents headers are sent as well.
+        replies: The topic for replies to ``ask``, such as ``orders.replies``. The name must end with ``.replies``. The
+            service's workers read the topic with a consumer named ``replies``.
+        redact: The data to hide in the dashboard, command output, logs and traces. Each item is a field or header name, a
+            compiled pattern, or a function ``(path, text)`` that returns the text to show.
+        debezium: Pass True if Debezium publishes the service's events instead of a relay. ``add`` then rejects the options that
+            only a relay supports.
+        outbox_keep: How long published events are retained so that they can be resent, from a minute to ten years. Relays then
+            also publish lists of these events (manifests) to the topic ``TOPIC.bothends-manifests``, which consumers use to
+            detect events that never arrived.
 
     Raises:
-        ConfigError: For a wrong name, rule, duration or function, and for a ``format`` that cannot be written.
+        ConfigError: If a name, redaction rule, duration or function is invalid, or if ``format`` cannot be used for writing.
     """
 
     inbox: Inbox
@@ -370,7 +379,7 @@ class Service:
         if format is not None:
             format.check_writable()
         if not _SERVICE_NAME.fullmatch(name):
-            raise ConfigError(f"a service's name matches [a-z][a-z0-9-]* and has at most 63 characters, not {name!r}")
+            raise ConfigError(f"a service's name must match [a-z][a-z0-9-]* and have at most 63 characters, not {name!r}")
         self.name = name
         self.database = database
         self.broker = broker
@@ -449,44 +458,51 @@ class Service:
         late: Literal["dead", "run"] = "dead",
         limit: Limit | Sequence[Limit] | None = None,
     ) -> Consumer:
-        """Declares one subscription.
+        """Declares a consumer, which is a named subscription to one or more topics.
 
         Args:
             name: 1 to 100 letters, digits, ``.``, ``_`` and ``-``, unique in the service.
-            topic: One topic or several. By default those that its events declare. ``queue:mails`` reads the queue ``mails``
-                that other programs fill.
-            owner: The team or person responsible for its dead letters. ``dead show`` and ``health`` name it.
-            runbook: Their instructions, such as a page's address. Shown likewise.
-            retry: When a failed message runs again, and what happens to its key when it is given up.
-            start: Where a consumer without a position begins: ``earliest``, ``latest``, or a time with a time zone.
-            timeout_s: Seconds for one run of a handler, above 0 and at most 86,400.
+            topic: One or more topics. The default is the topics that the handled event classes declare. ``queue:mails`` reads
+                the queue ``mails``, which other programs write to.
+            owner: The team or person responsible for the consumer's dead letters. ``dead show`` and ``health`` show the owner.
+            runbook: Instructions for the owner, such as the URL of a page. The runbook is shown together with the owner.
+            retry: When a failed message is retried, and what happens to its key when the message becomes a dead letter.
+            start: Where a consumer without a stored position begins: ``earliest``, ``latest``, or a time with a time zone.
+            timeout_s: The time limit for one handler call in seconds, above 0 and at most 86,400.
             format: The JSON envelope of producers that do not use CloudEvents.
             aliases: Former names of this consumer, whose inbox and consumer group it keeps: ``"stock"``, or with service and
                 prefix ``"eu-inventory.stock"``. Workers with the old and the new name may run at the same time.
-            concurrency: Most messages, each of another key, that one process handles at once. Default: 4, on SQLite 1.
-                Given, it adds so many connections to those that consumers share, except for handlers with ``effects=True``.
-            batch_max: The most messages in one transaction, 1 to 10,000.
-            at_most_once: Acknowledges messages before they are handled. Those that a dying process has not finished are lost.
-            ordered: False is needed for a queue that keeps no order, such as those of RabbitMQ.
-            inbox: False writes no inbox row: the handler itself must recognise copies.
-            inbox_keep: How long inbox rows stay. By default it is computed from the topics' retention, and a shorter time is
-                refused at start.
-            schema_patience: How long a message that is newer than the handler's event waits, with its key, for a newer worker.
-            dead_letter_topic: Dead letters are also published to this topic, through the outbox, for other tools.
-            gap: If an event's ``sequence`` skips a number, it can ``wait`` for that one, ``pass`` it, or be ``dead``.
-            gap_patience: How long it waits before it is dead, at most 7 days.
-            reply_to: The addresses that get its replies, such as ``orders.replies`` or ``queue:amq.*``. By default any.
-            late: A lost event that is sent again after later events of its key came is ``dead``, or may ``run``.
-            limit: One ``Limit`` or several for all its handlers. A message that is over one waits, at no attempt.
+            concurrency: The maximum number of messages, each with a different key, that one process handles concurrently. The
+                default is 4, or 1 on SQLite. If you set it, the consumer gets that many database connections in addition to the
+                shared connections, except for handlers with ``effects=True``.
+            batch_max: The maximum number of messages in one transaction, 1 to 10,000.
+            at_most_once: If True, messages are acknowledged before they are handled. Unfinished messages are then lost if the
+                process dies.
+            ordered: Pass False to read a queue that does not preserve order, such as a RabbitMQ queue.
+            inbox: If False, no inbox rows are written, so the handler itself must detect duplicates.
+            inbox_keep: How long inbox rows are retained. The default is computed from the topics' retention, and a shorter time
+                is rejected at startup.
+            schema_patience: How long a message with a newer version than the handler's event class waits for an upgraded
+                worker. Later messages with the same key wait too.
+            dead_letter_topic: A topic to which dead letters are also published, through the outbox, for other tools to read.
+            gap: What happens when an event's ``sequence`` skips a number. With ``wait``, the event waits for the missing event;
+                with ``pass``, it is handled anyway; with ``dead``, it becomes a dead letter.
+            gap_patience: How long an event waits for a missing number before it becomes a dead letter; at most 7 days.
+            reply_to: The addresses to which the consumer may send replies, such as ``orders.replies`` or ``queue:amq.*``. By
+                default any address is allowed.
+            late: What happens when a lost event is resent after newer events with the same key have arrived. With ``dead``, the
+                resent event becomes a dead letter; with ``run``, it is handled.
+            limit: One or more ``Limit`` objects for all of the consumer's handlers. A message that would exceed a limit waits
+                without using a retry.
 
         Raises:
-            ConfigError: For a name that is taken or wrong, a ``start`` without a time zone, limits out of range, and what a
-                queue cannot do.
+            ConfigError: If the name is invalid or already used, if ``start`` has no time zone, if a value is out of range, or
+                if an option is not supported for queues.
         """
         check_consumer_name(name)
         check_retry(f"consumer {name}: retry", retry)
         if name in self.consumers:
-            raise ConfigError(f"service {self.name} has a consumer {name!r} already; a second needs a name of its own")
+            raise ConfigError(f"service {self.name} already has a consumer {name!r}; give the second consumer a different name")
         consumer = Consumer(
             service=self,
             short_name=name,
@@ -529,25 +545,29 @@ class Service:
         correlation_id: str | None = None,
         traceparent: str | None = None,
     ) -> R:
-        """Sends a command and returns its handler's answer. The request is committed at once, on a connection of its own.
+        """Sends a command, waits for its handler's reply, and returns the reply. The request is committed immediately, on a
+        separate connection.
 
         Args:
-            command: An object of a class with ``@command``.
-            reply: The class of the answer, which has ``@event``.
-            timeout_s: Seconds to wait, above 0 and at most 86,400.
-            id: Names the request, in at most 255 bytes. With a known id nothing is sent: the call gets that request's reply.
-            expires: False lets the receiver carry the command out even after the timeout.
+            command: An instance of a ``@command`` class.
+            reply: The ``@event`` class of the reply.
+            timeout_s: The number of seconds to wait, above 0 and at most 86,400.
+            id: The request's id, at most 255 bytes. If a request with this id already exists, nothing is sent, and the call
+                returns that request's reply.
+            expires: Pass False to let the receiver carry out the command even after the timeout.
             correlation_id: As in ``outbox.add``.
             traceparent: As in ``outbox.add``.
 
         Raises:
-            ReplyTimeout: If no reply came in time. The command may have been carried out.
-            RequestFailed: If the request became a dead letter, expired, or was handled without an answer.
-            PayloadConflict: If ``id`` belongs to another request.
-            Undecodable: If the answer is no ``reply``.
-            InvalidEvent: For what cannot be carried exactly.
-            EffectNotAllowed: In a handler: while its transaction is open, without ``id``, or if it would wait for itself.
-            ConfigError: Without ``Service(replies=...)``, for wrong arguments, and while 10,000 requests wait in the process.
+            ReplyTimeout: If no reply arrived in time. The command may have been carried out.
+            RequestFailed: If the request became a dead letter, expired, or was handled without a reply.
+            PayloadConflict: If ``id`` belongs to a different request.
+            Undecodable: If the reply does not match the class ``reply``.
+            InvalidEvent: If the command cannot be delivered unchanged.
+            EffectNotAllowed: If a handler calls ``ask`` while its transaction is open, or without ``id``, or if the handler
+                would wait for itself.
+            ConfigError: If ``Service(replies=...)`` is not set, if an argument is invalid, or if 10,000 requests are already
+                waiting in the process.
         """
         request = RequestReplyCall(
             self.outbox,
@@ -573,7 +593,8 @@ class Service:
         correlation_id: str | None = None,
         traceparent: str | None = None,
     ) -> R:
-        """Asks as ``ask`` does, with its parameters, without blocking the event loop. Cancelling ends only the waiting."""
+        """Sends a command and waits for the reply without blocking the event loop, with the parameters of ``ask``. Cancelling
+        the call stops the waiting, but does not cancel the request."""
         request = RequestReplyCall(
             self.outbox,
             self.replies,
@@ -604,27 +625,33 @@ class Service:
     ) -> JobDecorator:
         """Declares a function ``(run, ctx)`` that workers run on a schedule, one run at a time.
 
-        The function may leave out ``ctx``, or both parameters.
+        The function may omit ``ctx``, or both parameters.
 
-        A job is a consumer whose messages are its planned times. ``name``, ``retry``, ``timeout_s``, ``owner``, ``runbook``
-        and ``aliases`` are those of ``consumer``, and ``effects`` is that of ``Consumer.handle``.
+        A job is a consumer that gets one message for each scheduled time. ``name``, ``retry``, ``timeout_s``, ``owner``,
+        ``runbook`` and ``aliases`` work as in ``Service.consumer``, and ``effects`` works as in ``Consumer.handle``.
 
         Args:
-            every: Runs at each multiple of this time since 1970 UTC. Whole seconds, at most 366 days.
-            cron: Or runs at these times: minute, hour, day, month, weekday. Needs the extra ``cron``.
+            every: Runs the job at each multiple of this interval since 1970 UTC. The interval must be a whole number of
+                seconds, and at most 366 days.
+            cron: A cron expression (minute, hour, day, month, weekday) to use instead of ``every``. It needs the ``cron``
+                extra.
             timezone: The time zone of ``cron``, such as ``Europe/Madrid``.
-            missed: Of times that passed without a worker or during a run, it runs the ``latest``, or ``all`` in order.
-                With ``skip`` it runs the latest only if that is at most 60 seconds ago.
+            missed: What happens to scheduled times that passed while no worker was running, or during a previous run.
+                ``latest`` runs the job for the latest missed time, and ``all`` runs it for every missed time, in order.
+                ``skip`` runs it for the latest time only if that was at most 60 seconds ago.
 
         Raises:
-            ConfigError: For a wrong schedule, for ``Retry(then="hold")``, and as ``consumer`` does.
+            ConfigError: If the schedule is invalid, for ``Retry(then="hold")``, and in the same cases as ``Service.consumer``.
         """
         from bothends.core.schedule import JobSchedule
 
         schedule = JobSchedule(name, every=every, cron=cron, timezone=timezone, missed=missed)
         check_retry(f"job {name}: retry", retry)
         if retry.then == "hold":
-            raise ConfigError(f"job {name}: a dead run holds nothing; Retry(attempts=None) lets later runs wait for a failure")
+            raise ConfigError(
+                f"job {name}: Retry(then='hold') is not supported for jobs; use Retry(attempts=None) to make later runs wait "
+                "until a failed run succeeds"
+            )
         consumer = self.consumer(
             name,
             topic=(),
@@ -655,30 +682,36 @@ class Service:
         aliases: Sequence[str] = (),
         inbox_keep: timedelta | Literal["forever"] | None = None,
     ) -> Saga[E]:
-        """Declares a process of several steps, which are undone if it aborts.
+        """Declares a saga, which is a process of several steps that are compensated if the process aborts.
 
-        A saga is a consumer with a row for each instance. ``name``, ``owner``, ``runbook``, ``retry``, ``start``, ``aliases``
-        and ``inbox_keep`` are those of ``consumer``.
+        A saga is a consumer that stores one row for each instance. ``name``, ``owner``, ``runbook``, ``retry``, ``start``,
+        ``aliases`` and ``inbox_keep`` work as in ``Service.consumer``.
 
         Args:
-            state: A dataclass, Struct or pydantic model whose fields have defaults. With ``@event`` it has versions.
-            key: The attribute by which its events name their instance, or a function of the event that returns it.
-            accepts: A pure function that returns False for an event that is not the saga's own. Such an event is skipped
+            state: The class of an instance's state: a dataclass, Struct or pydantic model whose fields all have defaults.
+                Decorate the class with ``@event`` to version it.
+            key: The event attribute that identifies the saga instance, or a function that takes the event and returns the key.
+            accepts: A pure function that returns False for an event that does not belong to this saga. Such an event is skipped
                 before its key is read. By default the saga accepts all events of the classes that it handles.
-            replies: Its own topic for answers and deadlines. By default ``<service>.<name>.replies``. With ``aliases`` it is
-                required, since open steps are answered in the old one.
+            replies: The saga's own topic for replies and deadlines. The default is ``<service>.<name>.replies``. The parameter
+                is required with ``aliases``, because replies to pending steps still arrive in the old topic.
 
         Raises:
-            ConfigError: For a state that cannot be stored, for a wrong topic, and as ``consumer`` does.
+            ConfigError: If the state cannot be stored, if the topic is invalid, and in the same cases as ``Service.consumer``.
         """
         from bothends.service.sagas.saga import Saga, define
 
         check_consumer_name(name)
         if aliases and replies is None:
-            raise ConfigError(f"saga {name}: open steps are answered in its old topic; write replies='SERVICE.OLD.replies'")
+            raise ConfigError(
+                f"saga {name}: aliases= requires replies=, because replies to pending steps still arrive in the old topic; "
+                "write replies='SERVICE.OLD.replies'"
+            )
         definition = define(self.name, name, state, key, replies, accepts)
         if definition.replies in (self.replies, *(other.own_topic for other in self.consumers.values())):
-            raise ConfigError(f"saga {name}: {definition.replies} has the answers of others; give it a topic of its own")
+            raise ConfigError(
+                f"saga {name}: {definition.replies} is already used for other replies; give this saga its own topic"
+            )
         consumer = self.consumer(
             name, owner=owner, runbook=runbook, retry=retry, start=start, aliases=aliases, inbox_keep=inbox_keep, concurrency=1
         )  # pure handlers never wait, so more threads would only make batches smaller
@@ -687,10 +720,10 @@ class Service:
         return Saga(definition, consumer._register)
 
     def problems(self) -> list[str]:
-        """Says why the relay and the workers that ``bothends.running`` runs in this process are not ready. For readiness
-        probes.
+        """Returns the reasons why the relay and workers that ``bothends.running`` started in this process are not ready. Use it
+        in a readiness probe.
 
-        Returns an empty list if they are ready, and if they run in other processes.
+        The list is empty if the relay and workers are ready, or if they run in other processes.
         """
         return [] if self.embedded is None else self.embedded()
 
@@ -708,6 +741,6 @@ def check_receivers(services: Sequence[Service]) -> None:
         for command in first.commands:
             if others := [other.name for other in consumers if other is not first and command in other.commands]:
                 raise ConfigError(
-                    f"{first.name} and {others[0]} both handle the command {command!r}, so it would be carried out twice; keep "
-                    f"one handler, and let it emit an event for the other"
+                    f"{first.name} and {others[0]} both handle the command {command!r}, so it would be carried out twice; "
+                    "keep one handler, and emit an event from it for the other consumer"
                 )

@@ -85,7 +85,7 @@ class LoadedApplication:
                 names = ", ".join(writer.name for writer in services)
                 raise ConfigError(
                     f"the services {names} share one outbox but differ in relay_source ({', '.join(sorted(sources))}); give "
-                    f"them one"
+                    "them the same value"
                 )
             outboxes.append(OutboxWithServices(url, schema, tuple(services), self.settings[services[0].name], sources.pop()))
         return outboxes
@@ -100,7 +100,7 @@ class LoadedApplication:
         declared = self.declared(service)
         if unknown := [n for n in names if not any(n in self._names_of(c) for c in declared)]:
             available = ", ".join(c.name for c in declared) or "none"
-            raise ConfigError(f"{self.name} has no consumer {unknown[0]!r}; there is {available}")
+            raise ConfigError(f"{self.name} has no consumer {unknown[0]!r}; its consumers are: {available}")
         selected = [c for c in declared if not names or not self._names_of(c).isdisjoint(names)]
         if not selected:
             raise ConfigError(
@@ -123,7 +123,7 @@ class LoadedApplication:
                 "settings_unused",
                 table=table,
                 effect="its settings do not apply to this application",
-                do=f"unless it is another application's, name it after one of: {', '.join(self.settings)}",
+                do=f"unless the table belongs to another application, rename it to one of: {', '.join(self.settings)}",
             )
         if relays:
             self.outboxes(service)
@@ -141,7 +141,7 @@ def warn_without_handlers(name: str) -> None:
     _log.warning(
         "no_handlers",
         app=name,
-        effect="its events are published, and no event is handled",
+        effect="the application's events are published, but no events are handled",
         do="if it has handlers, name their modules in Service(..., include=[...]); if it only produces, start "
         "`bothends relay`, or running(workers=False)",
     )
@@ -173,7 +173,7 @@ def load(name: str, flags: Mapping[str, object] | None = None) -> LoadedApplicat
             )
     names = [service.name for service in services]
     if twice := {n for n in names if names.count(n) > 1}:
-        raise ConfigError(f"{name} has two services named {sorted(twice)[0]!r}; give each a name of its own")
+        raise ConfigError(f"{name} has two services named {sorted(twice)[0]!r}; give each a unique name")
     for service in services:
         for included in service.include:
             imported(included, f"include of service {service.name}")
@@ -212,13 +212,13 @@ def imported(name: str, what: str) -> ModuleType:
     """Imports the user's module ``name``. ``what`` says where it was named, for error messages. Raises ConfigError if there is
     no such module."""
     if not name or not all(part.isidentifier() for part in name.split(".")):
-        raise ConfigError(f"{what}: {name!r} is not a module's name; write package.module or package.module:service")
+        raise ConfigError(f"{what}: {name!r} is not a valid module name; write package.module or package.module:service")
     try:
         return importlib.import_module(name)
     except SystemExit as error:
         raise ConfigError(
-            f"{what}: the module {name!r} ends the process when it is imported, by sys.exit({error.code!r}); put that under "
-            f"if __name__ == '__main__'"
+            f"{what}: the module {name!r} ends the process when it is imported, by sys.exit({error.code!r}); move that call "
+            "under if __name__ == '__main__'"
         ) from error
     except ModuleNotFoundError as error:
         missing = error.name or ""

@@ -116,11 +116,13 @@ def refuse_uncallable(
     expects other arguments than it will get."""
     called = name_of(fn)
     if parameters and _named(parameters[0].annotation) in _CONTEXTS:
-        raise ConfigError(f"{called}: the {first} comes first; write def {called.rpartition('.')[2]}({first}, ctx)")
+        raise ConfigError(
+            f"{called}: the {first} must be the first parameter; write def {called.rpartition('.')[2]}({first}, ctx)"
+        )
     context = _name_context(parameters)
     if _CONTEXTS.get(context, batch) != batch:
         needed = context.replace("Batch", "") if not batch else context.replace("Context", "BatchContext")
-        raise ConfigError(f"{called}: with batch={batch} its ctx is a {needed}, not a {context}")
+        raise ConfigError(f"{called}: with batch={batch} ctx must be annotated as {needed}, not {context}")
     if inspect.isgeneratorfunction(fn) or inspect.isasyncgenfunction(fn):
         raise ConfigError(
             f"{called} contains a yield, so a call would run none of its code; remove the yield, and use ctx.emit for events"
@@ -191,7 +193,9 @@ class HandlerDecorator(Generic[E]):
             limits=self._limits,
         )
         if self._effects and not handler.takes_context:
-            raise ConfigError(f"{called}: effects=True needs ({first}, ctx): it calls ctx.begin() itself")
+            raise ConfigError(
+                f"{called}: effects=True needs the parameters ({first}, ctx), because the handler must call ctx.begin() itself"
+            )
         self._consumer._register(handler)
         return fn
 

@@ -11,7 +11,7 @@ from bothends.base.events import event
 @event("bothends.job")
 @dataclass(frozen=True)
 class JobRun:
-    """One run of a job. ``planned`` is the time for which it was planned, with the offset of the job's time zone. It stays
-    the same through retries and redrives."""
+    """One run of a scheduled job. ``planned`` is the time for which the run was scheduled, with the UTC offset of the job's
+    time zone. The value stays the same when the run is retried or redriven."""
 
     planned: datetime

@@ -32,8 +32,8 @@ def call_lifespan(lifespan: Lifespan, *, in_thread: bool = False) -> AbstractAsy
     if inspect.iscoroutine(manager):
         manager.close()
     raise ConfigError(
-        f"the lifespan {name_of(lifespan)} returned a {type(manager).__name__}, which is not a context manager; let it yield "
-        "its resources, and decorate it with @contextmanager, or with @asynccontextmanager if it is `async def`"
+        f"the lifespan {name_of(lifespan)} returned a {type(manager).__name__}, which is not a context manager; yield the "
+        "resources from it, and decorate it with @contextmanager, or with @asynccontextmanager if it is `async def`"
     )
 
 

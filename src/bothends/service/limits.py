@@ -53,19 +53,22 @@ def check_limits_of_handler(consumer: ConsumerLimitsProtocol, handler: Handler) 
     limit or of the retry policy does not fit the handler's event."""
     if isinstance(by := consumer.retry.by, str) and not has_attribute(handler.event, by):
         raise ConfigError(
-            f"consumer {consumer.name}: Retry(by={by!r}) is no attribute of {handler.event.cls.__qualname__}; correct it, "
+            f"consumer {consumer.name}: Retry(by={by!r}) is not an attribute of {handler.event.cls.__qualname__}; correct it, "
             "or give a function that returns None for such events"
         )
     for limit in (*consumer.limits, *handler.limits):
         where = f"consumer {consumer.name}, limit {limit.name}"
         if consumer.at_most_once:
-            raise ConfigError(f"{where}: with at_most_once a stop would lose the messages that wait; remove one of the two")
+            raise ConfigError(
+                f"{where}: with at_most_once, messages that wait for the limit would be lost at shutdown; remove the limit or "
+                "at_most_once"
+            )
         if callable(limit.by):
             check_function(f"{where}: by=", limit.by, "event")
         if isinstance(limit.by, str) and not has_attribute(handler.event, limit.by):
             raise ConfigError(
-                f"{where}: by={limit.by!r} is no attribute of {handler.event.cls.__qualname__}; correct it, or give the limit "
-                "only to the handlers whose events have it"
+                f"{where}: by={limit.by!r} is not an attribute of {handler.event.cls.__qualname__}; correct it, or give the "
+                "limit only to the handlers whose events have it"
             )
 
 
@@ -80,6 +83,6 @@ def check_limits_agree(consumers: Iterable[ConsumerLimitsProtocol]) -> None:
             other, other_text = first.setdefault(limit.name, (consumer.name, text))
             if text != other_text:
                 raise ConfigError(
-                    f"the limit {limit.name} is {other_text} at {other}, and {text} at {consumer.name}; declare it once and "
-                    "use it in both places, or give each a name of its own"
+                    f"the limit {limit.name} is {other_text} in {other}, but {text} in {consumer.name}; declare it once and "
+                    "use it in both places, or give the two limits different names"
                 )

@@ -18,10 +18,11 @@ _ARGUMENTS_MAX = 3
 
 @dataclass(frozen=True, slots=True)
 class HandlerFailure:
-    """Why a message has become a dead letter: the third argument of an ``on_dead`` function.
+    """The third argument of an ``on_dead`` function, which describes why a message became a dead letter.
 
-    ``reason`` is the dead letter's code, such as ``handler_error`` or the one given to ``Permanent``. ``error`` is the last
-    exception in one line, after ``redact=``. ``attempts`` is the number of failed runs; crashes are not among them.
+    ``reason`` is the dead letter's reason code, such as ``handler_error`` or the code passed to ``Permanent``. ``error`` is the
+    last exception as one line, with the ``redact=`` rules applied. ``attempts`` is the number of failed attempts, not counting
+    crashes.
     """
 
     reason: str
@@ -87,7 +88,9 @@ def _find_handler(consumer: _OnDeadConsumerProtocol, event: type) -> Handler:
             f"give on_dead the handler's class"
         )
     if type_ in consumer.on_dead_handlers:
-        raise ConfigError(f"consumer {consumer.name} has two on_dead functions for {type_!r}; let one call the other")
+        raise ConfigError(
+            f"consumer {consumer.name} has two on_dead functions for {type_!r}; register only one, and call the other from it"
+        )
     return handler
 
 

@@ -42,9 +42,12 @@ def check_command(consumer: ValidatedConsumerProtocol, handler: Handler, service
     or the consumer could not run each command once and store its reply."""
     named = f"consumer {consumer.name} cannot handle the command {handler.event.type!r}"
     if handler.event.receiver not in (None, service):
-        raise ConfigError(f"{named}, whose receiver is {handler.event.receiver}; let that service emit an event for this one")
+        raise ConfigError(f"{named}, whose receiver is {handler.event.receiver}; emit an event from that service instead")
     if handler.batch or not consumer.inbox or consumer.at_most_once:
-        raise ConfigError(f"{named}: each needs one run and a stored reply; remove batch=True, inbox=False and at_most_once")
+        raise ConfigError(
+            f"{named}: each command must be handled individually and exactly once, and its reply must be stored; remove "
+            "batch=True, inbox=False and at_most_once"
+        )
 
 
 def check_sequence(consumer: ValidatedConsumerProtocol, handler: Handler) -> None:
@@ -53,20 +56,22 @@ def check_sequence(consumer: ValidatedConsumerProtocol, handler: Handler) -> Non
     event = handler.event
     patience: object = consumer.gap_patience
     if not isinstance(patience, timedelta):
-        raise ConfigError(f"consumer {name}: gap_patience={patience!r} is no duration; write timedelta(minutes=15)")
+        raise ConfigError(f"consumer {name}: gap_patience={patience!r} is not a duration; write timedelta(minutes=15)")
     if consumer.gap not in ("wait", "pass", "dead") or not timedelta(0) < patience <= GAP_PATIENCE_MAX:
-        raise ConfigError(f"consumer {name}: gap is 'wait', 'pass' or 'dead', and gap_patience above 0 and at most 7 days")
+        raise ConfigError(
+            f"consumer {name}: gap must be 'wait', 'pass' or 'dead', and gap_patience must be above 0 and at most 7 days"
+        )
     if handler.effects and consumer.gap == "pass" and any(queue_of(topic) for topic in consumer.declared_topics or ()):
         raise ConfigError(
-            f"consumer {name}: with gap='pass' on a queue, the outside call for an old version could end after "
-            f"that for a newer one; use gap='wait', or emit an event and make the call in its handler"
+            f"consumer {name}: with gap='pass' on a queue, the external call for an old version could finish after the call "
+            "for a newer version; use gap='wait', or emit an event and make the call in its handler"
         )
     for other in (existing.event for existing in consumer.handlers.values() if existing.event.sequence is not None):
         shared = consumer.declared_topics is not None or other.topic == event.topic
         if shared and isinstance(other.key, str) and isinstance(event.key, str) and other.key != event.key:
             raise ConfigError(
-                f"consumer {name}: versions are counted per topic and key, so {other.key} 7 and {event.key} 7 "
-                f"would be one entity; make a consumer for each, or give key= a function if they are one"
+                f"consumer {name}: versions are counted per topic and key, so {other.key} 7 and {event.key} 7 would count as "
+                "the same entity; create a consumer for each, or pass a function as key= if they are the same entity"
             )
 
 
@@ -74,7 +79,7 @@ def whole(consumer: str, option: str, value: object) -> int:
     """Returns a whole number, also one such as ``1e3``, as an int. Raises ConfigError for anything else."""
     if isinstance(value, SupportsIndex) or (isinstance(value, float) and value.is_integer()):
         return int(value)
-    raise ConfigError(f"consumer {consumer}: {option}={value!r} is no whole number; give an int")
+    raise ConfigError(f"consumer {consumer}: {option}={value!r} is not a whole number; give an int")
 
 
 def names_of(given: str | Iterable[str]) -> tuple[str, ...]:
@@ -108,25 +113,27 @@ def check_ranges(consumer: ValidatedConsumerProtocol) -> None:
     start = consumer.start
     threads = consumer.concurrency
     if topic is not None and not is_topic(topic):
-        raise ConfigError(f"consumer {name}: dead_letter_topic={topic!r} is no topic's name")
+        raise ConfigError(f"consumer {name}: dead_letter_topic={topic!r} is not a valid topic name")
     if consumer.late not in ("dead", "run"):
         raise ConfigError(f"consumer {name}: late={consumer.late!r} is unknown; write 'dead' or 'run'")
     if isinstance(start, datetime) and start.tzinfo is None:
         raise ConfigError(f"consumer {name}: start={start!r} has no time zone")
     if not 1 <= consumer.batch_max <= 10_000 or not 0 < consumer.timeout_s <= 86_400 or (threads is not None and threads < 1):
-        raise ConfigError(f"consumer {name}: batch_max 1..10000, timeout_s up to 86400, concurrency at least 1")
+        raise ConfigError(
+            f"consumer {name}: batch_max must be 1 to 10000, timeout_s above 0 and at most 86400, and concurrency at least 1"
+        )
 
 
 def check_keep(service: str, keep: object, *, debezium: bool) -> None:
     """Raises ConfigError unless ``keep`` is None, or a value of ``outbox_keep`` that can work."""
     if keep is not None and not (isinstance(keep, timedelta) and timedelta(minutes=1) <= keep <= timedelta(days=3_660)):
         raise ConfigError(
-            f"service {service}: outbox_keep={keep!r} is no duration from a minute to ten years; write timedelta(days=7)"
+            f"service {service}: outbox_keep={keep!r} must be a duration from one minute to ten years; write timedelta(days=7)"
         )
     if keep is not None and debezium:
         raise ConfigError(
-            f"service {service}: only a relay keeps published events, and Debezium publishes these; remove "
-            "outbox_keep= or debezium=True"
+            f"service {service}: only a relay keeps published events, but this service's events are published by Debezium; "
+            "remove outbox_keep= or debezium=True"
         )
 
 
@@ -141,17 +148,19 @@ def check_queues(consumer: ValidatedConsumerProtocol, others: Iterable[Validated
             raise ConfigError(f"consumer {name}: ordered=False is for queues (topic='queue:NAME'); topics keep order")
         return
     if len(queues) < len(topics):
-        raise ConfigError(f"consumer {name} reads queues and topics: make a consumer for each kind")
+        raise ConfigError(
+            f"consumer {name} reads queues and topics: create one consumer for the queues and another for the topics"
+        )
     for other in others:
         if shared := set(queues) & set(other.declared_topics or ()):
             raise ConfigError(
-                f"consumers {other.name} and {name} read {shared.pop()!r}: each would get a part of its "
-                f"messages; give one consumer all handlers, or bind a second queue"
+                f"consumers {other.name} and {name} both read {shared.pop()!r}, so each would get only some of its messages; "
+                "give one consumer all handlers, or bind a second queue"
             )
     if consumer.start != "earliest" or consumer.at_most_once:
         raise ConfigError(f"consumer {name}: a queue has no positions, so start= and at_most_once= are for topics")
     if consumer.format is not None and (consumer.format.key is not None or consumer.format.id is ForeignJson.POSITION):
         raise ConfigError(
-            f"consumer {name}: a queue has neither order nor positions: its format takes no key=, and its id= "
-            f"is a field or ForeignJson.BODY_HASH"
+            f"consumer {name}: a queue has neither order nor positions: the format must not have key=, and its id= must be a "
+            "field or ForeignJson.BODY_HASH"
         )

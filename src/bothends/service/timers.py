@@ -24,10 +24,11 @@ T = TypeVar("T")
 
 
 class Timers:
-    """The named timers of one service. ``Service`` creates it, as ``service.timers``; it holds no connection.
+    """Sets and cancels a service's named timers. Each ``Service`` has this object as ``service.timers``. The object holds no
+    connection.
 
-    When a timer is due, a relay deletes it and adds its event to the outbox, in one transaction. So a timer fires once or is
-    cancelled, never both. Names belong to the service's ``source``.
+    When a timer is due, a relay deletes the timer and adds its event to the outbox in one transaction. A timer therefore either
+    fires once or is cancelled, never both. Timer names are scoped to the service's ``source``.
     """
 
     def __init__(self, outbox: Outbox) -> None:
@@ -48,28 +49,31 @@ class Timers:
         at_latest: timedelta | datetime | None = None,
         **options: Unpack[TimerOptions],
     ) -> TimerSet:
-        """Sets a timer in the open transaction of ``tx``. Never commits.
+        """Sets a timer in the open transaction of ``tx``. This method never commits.
 
-        If a timer of this name waits, it is moved, and ``event`` replaces its event. Otherwise a new one begins, also after
-        one has fired. Until the transaction ends, the timer does not fire, and other calls for its name wait.
+        If a timer with this name is pending, it is rescheduled, and ``event`` replaces its event. Otherwise a new timer is
+        created, even if an earlier timer with the name has fired. Until the transaction ends, the timer does not fire, and
+        other calls for the same name wait.
 
         Args:
             tx: As in ``Outbox.add``.
-            event: What is published when the timer fires, as in ``Outbox.add``. It is checked and encoded now.
-            name: Any text of 1 to 255 characters, without NUL.
-            after: Due that much later, by the database's clock; at most a hundred years.
-            at: Due then, in place of ``after``; a time with a time zone. A time in the past means now.
-            at_latest: A duration from now, or a time. The timer is due then at the latest, whatever this call or a later
-                one asks for. Of several such limits the earliest counts, until the timer fires or is cancelled.
+            event: The event to publish when the timer fires, as in ``Outbox.add``. It is validated and encoded immediately.
+            name: Any string of 1 to 255 characters, without NUL.
+            after: The delay after which the timer is due, measured by the database's clock; at most a hundred years.
+            at: The time at which the timer is due, instead of ``after``. It must have a time zone. A time in the past means
+                now.
+            at_latest: A duration from now, or a time, by which the timer is due regardless of what this call or a later call
+                sets. If several calls pass ``at_latest``, the earliest value applies until the timer fires or is cancelled.
             options: The other parameters of ``Outbox.add``, such as ``key`` and ``headers``.
 
         Raises:
-            InvalidEvent: For a wrong name or time, and as in ``Outbox.add``. Nothing was sent to the database.
-            TypeError: For an asynchronous handle, an unknown option, or an object that is no event.
+            InvalidEvent: If the name or a time is invalid, and in the same cases as ``Outbox.add``. Nothing was sent to the
+                database.
+            TypeError: If ``tx`` is asynchronous, if an option is unknown, or if ``event`` is not an event.
             MissingKey: If the declared key is None.
             NoTransaction: If ``tx`` has no open transaction.
             UnsafeSavepoint: On SQLite, in a savepoint without a BEGIN.
-            ConfigError: For the ``ctx`` of another service's handler.
+            ConfigError: If ``tx`` is the ``ctx`` of another service's handler.
         """
         done: TimerSet = self._set(tx, timer_call(event, name, after, at, at_latest, options), asynchronous=False)
         return done
@@ -85,25 +89,26 @@ class Timers:
         at_latest: timedelta | datetime | None = None,
         **options: Unpack[TimerOptions],
     ) -> Coroutine[Any, Any, TimerSet]:
-        """Sets a timer as ``set`` does, with its parameters, for asynchronous handles. It checks and writes at the same
-        moments as ``Outbox.add_async``."""
+        """Sets a timer in an asynchronous transaction, with the parameters of ``set``. The event is validated when you call the
+        method, and the timer is written when you await the coroutine."""
         call = timer_call(event, name, after, at, at_latest, options)
         setting: Coroutine[Any, Any, TimerSet] = self._set(tx, call, asynchronous=True)
         return setting
 
     def cancel(self, tx: SyncTransaction, name: str) -> bool:
-        """Cancels the timer ``name`` in the open transaction of ``tx``. Never commits.
+        """Cancels the timer ``name`` in the open transaction of ``tx``. This method never commits.
 
-        Returns True if it was waiting: it never fires if the transaction commits. Returns False if it has fired, was
-        cancelled, or was never set. Under REPEATABLE READ, the database raises a serialization failure for a timer that has
-        fired or moved since the snapshot. Raises InvalidEvent for a wrong name, and the errors of ``set`` for ``tx``.
+        Returns True if the timer was pending; it will then never fire if the transaction commits. Returns False if the timer
+        has fired, was cancelled, or was never set. Under REPEATABLE READ, the database raises a serialization failure if the
+        timer has fired or was rescheduled since the snapshot. Raises InvalidEvent for an invalid name, and the same errors as
+        ``set`` for an unusable ``tx``.
         """
         was_waiting: bool = self._cancel(tx, name, asynchronous=False)
         return was_waiting
 
     def cancel_async(self, tx: AsyncTransaction, name: str) -> Coroutine[Any, Any, bool]:
-        """Cancels a timer as ``cancel`` does, with its parameters, for asynchronous handles. In an ``if`` without ``await``
-        it raises TypeError."""
+        """Cancels a timer in an asynchronous transaction, with the parameters of ``cancel``. Using the call in an ``if``
+        without ``await`` raises TypeError."""
         cancelling: Coroutine[Any, Any, bool] = self._cancel(tx, name, asynchronous=True)
         return cancelling
 
@@ -153,5 +158,5 @@ def cancel_on(timers: Timers, tx: object, name: str) -> Any:
 
 def _check_handle(tx: object, method: str, *, asynchronous: bool) -> None:
     if isinstance(tx, BatchContext | AsyncBatchContext):
-        raise TypeError(f"a batch handler calls ctx.timers.{method}(...)")
+        raise TypeError(f"in a batch handler, call ctx.timers.{method}(...)")
     handle_of(tx, asynchronous=asynchronous, box="timers", method=method)

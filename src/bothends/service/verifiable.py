@@ -10,7 +10,7 @@ def cannot_verify(consumer: Consumer) -> str | None:
     if not consumer.inbox or consumer.at_most_once:
         return f"it has {'at_most_once=True' if consumer.at_most_once else 'inbox=False'}"
     if consumer.format is not None:
-        return "it has format=, so its ids may be others than the producer's"
+        return "it has format=, so its ids may differ from the producer's"
     if not any(map(manifests.has_manifests, consumer.topics)):
         return "it reads the queues of other programs" if consumer.topics else "it reads no topic"
     return None

@@ -226,12 +226,14 @@ def handle_of(tx: object, *, asynchronous: bool, box: str = "outbox", method: st
     cls: Any = type(tx)
     handle = handle_of_class(cls)
     if handle is None and cls.__qualname__.endswith("BatchContext"):
-        raise TypeError("a batch handler adds events with ctx.emit(event, cause=...), which says whose event it is")
+        raise TypeError(
+            "in a batch handler, add events with ctx.emit(event, cause=...), where cause is the event that led to the new one"
+        )
     if handle is None:
         raise TypeError(
-            f"a {cls.__module__}.{cls.__qualname__} is no transaction that the {box} can join; pass "
-            "the Session, AsyncSession, Connection or AsyncConnection of SQLAlchemy, the connection of psycopg, psycopg2, "
-            "Django, asyncpg, sqlite3 or aiosqlite, or a handler's ctx"
+            f"a {cls.__module__}.{cls.__qualname__} is not a transaction that the {box} can join; pass a SQLAlchemy Session, "
+            "AsyncSession, Connection or AsyncConnection; a psycopg, psycopg2, Django, asyncpg, sqlite3 or aiosqlite "
+            "connection; or a handler's ctx"
         )
     if handle.asynchronous and not asynchronous:
         raise TypeError(f"a {cls.__qualname__} is asynchronous: use `await {box}.{method}_async(...)`")
@@ -315,13 +317,13 @@ def _join_session(session: Any, work: Work[T], writes: bool) -> T:
     try:
         connection = session.connection()
     except UnboundExecutionError as error:
-        raise _several_databases("no default one") from error
+        raise _several_databases("no default bind") from error
     # public since SQLAlchemy 2.1
     binds = session.binds if hasattr(session, "binds") else getattr(session, "_Session__binds", None)
     # A session with several engines commits them one after the other. A crash between two commits would store the business rows
     # without the event, or the event without the rows.
     if writes and binds and not session.twophase and any(bind.engine is not connection.engine for bind in binds.values()):
-        raise _several_databases("commits one after the other")
+        raise _several_databases("commits them one after the other")
     return _join_sqlalchemy(connection, work, writes)
 
 
@@ -335,7 +337,9 @@ def _several_databases(problem: str) -> ConfigError:
 def _join_sqlalchemy(connection: sqlalchemy.Connection, work: Work[T], writes: bool) -> T:
     dialect = connection.dialect
     if dialect.driver not in _DRIVERS:
-        raise TypeError(f"SQLAlchemy's {dialect.name}+{dialect.driver} cannot be joined; use one of: {', '.join(_DRIVERS)}")
+        raise TypeError(
+            f"SQLAlchemy's {dialect.name}+{dialect.driver} is not supported; use one of these drivers: {', '.join(_DRIVERS)}"
+        )
     if writes:
         _check_sqlalchemy(connection)
     name: Dialect = "sqlite" if dialect.name == "sqlite" else "postgresql"
@@ -357,13 +361,13 @@ class _DriverErrorExplainer:
         driver_error = unwrapped(error)
         if isinstance(driver_error, UnicodeEncodeError) or sqlstate_of(error) == _UNTRANSLATABLE:
             raise InvalidEvent(
-                "an id, source, type or attribute has a character that the encoding of the database or the connection lacks; "
-                "roll back, and leave the character out or use the encoding UTF8"
+                "an id, source, type or attribute has a character that the database's or connection's encoding cannot "
+                "represent; roll back, and leave the character out or use the encoding UTF8"
             ) from error
         # SQLite has no code for a missing table or column; it reports them with its generic error code.
         unknown_in_sqlite = attribute_of(driver_error, "sqlite_errorcode") == sqlite3.SQLITE_ERROR
         if unknown_in_sqlite or sqlstate_of(error) in _NO_SUCH_THING:
-            advice = "The tables of bothends may be missing: see `bothends schema status`; `bothends schema apply` creates them"
+            advice = "The bothends tables may be missing: see `bothends schema status`; `bothends schema apply` creates them"
             error.add_note(hint(advice))
 
 
@@ -392,8 +396,8 @@ def _check_sqlalchemy(connection: sqlalchemy.Connection) -> None:
     # event, and the caller's later rollback cannot undo that.
     if connection.dialect.name == "sqlite" and connection.in_nested_transaction() and not _sqlite_has_begun(connection, driver):
         raise UnsafeSavepoint(
-            "SQLite's driver has not begun a transaction for this savepoint: its release would commit for good. Call "
-            "bothends.integrations.sqlalchemy.explicit_begin(engine) once, right after create_engine"
+            "SQLite's driver has not begun a transaction for this savepoint: releasing the savepoint would commit "
+            "permanently. Call bothends.integrations.sqlalchemy.explicit_begin(engine) once, right after create_engine"
         )
 
 
@@ -492,18 +496,20 @@ class NonSuppressingWrapper:
         self._block = block
 
     def __enter__(self) -> Any:
-        return self._needed("__enter__", "synchronous, such as engine.begin of create_engine")()
+        return self._needed("__enter__", "synchronous, such as engine.begin from create_engine")()
 
     def __exit__(self, *reason: object) -> None:
         self._block.__exit__(*reason)
 
     async def __aenter__(self) -> Any:
-        return await self._needed("__aenter__", "asynchronous, such as engine.begin of create_async_engine")()
+        return await self._needed("__aenter__", "asynchronous, such as engine.begin from create_async_engine")()
 
     async def __aexit__(self, *reason: object) -> None:
         await self._block.__aexit__(*reason)
 
     def _needed(self, method: str, kind: str) -> Any:
         if not hasattr(self._block, method):
-            raise ConfigError(f"begin= returned a {type(self._block).__name__}: pass one whose context manager is {kind}")
+            raise ConfigError(
+                f"begin= returned a {type(self._block).__name__}: pass a function whose context manager is {kind}"
+            )
         return getattr(self._block, method)

@@ -32,7 +32,7 @@ class PipelineGivenUp(BothendsError):
     error, since the write that failed may be another message's."""
 
     def __init__(self, why: str) -> None:
-        super().__init__(f"{why}; the message runs again without pipeline=True, and this run does not count as an attempt")
+        super().__init__(f"{why}; the message runs again without pipeline=True, and this call does not count as an attempt")
         self.why = why
 
 

@@ -107,7 +107,7 @@ def seen(texts: SqlBuilder, kind: Seen, consumer: int) -> Steps[dict[str, float]
 
 @lru_cache(maxsize=1_000)
 def _warn_unreadable_once(row: str) -> None:
-    _log.warning("row_unreadable", table="meta", row=row, effect="it counts as absent until a worker writes it again")
+    _log.warning("row_unreadable", table="meta", row=row, effect="the row is treated as missing until a worker writes it again")
 
 
 def functions_of(texts: SqlBuilder, consumer: int) -> Steps[dict[str, dict[str, float]]]:

@@ -82,7 +82,9 @@ __all__ = [
 
 
 def _without_log() -> NoReturn:
-    raise ConfigError("only PostgreSQL has a log that relays can read: set relay_source to auto or poll, or use PostgreSQL")
+    raise ConfigError(
+        "only PostgreSQL has a write-ahead log that relays can read: set relay_source to auto or poll, or use PostgreSQL"
+    )
 
 
 class OutboxSteps(Protocol):

@@ -262,8 +262,8 @@ def quoted_schema(schema: str) -> str:
     digits, ``_``, ``$``, ``-`` and spaces; not beginning with a digit)."""
     if not _SCHEMA.fullmatch(schema) or len(schema.encode()) > _SCHEMA_MAX:
         raise ConfigError(
-            f"schema={schema!r}: give a name of at most {_SCHEMA_MAX} bytes that begins with a letter or '_' "
-            "and goes on with letters, digits, '_', '$', '-' or spaces"
+            f"schema={schema!r}: give a name of at most {_SCHEMA_MAX} bytes that begins with a letter or '_' and continues "
+            "with letters, digits, '_', '$', '-' or spaces"
         )
     if schema.startswith("pg_"):
         raise ConfigError(f"schema={schema!r}: PostgreSQL reserves names that begin with 'pg_'; give another one")

@@ -46,7 +46,7 @@ _SAVEPOINT = "savepoint bothends_handlers"
 def dialect_of(wrapper: Any) -> Literal["postgresql", "sqlite"]:
     """Returns the SQL dialect of a Django connection. Raises ConfigError for a database that bothends does not support."""
     if wrapper.vendor not in ("postgresql", "sqlite"):
-        raise ConfigError(f"Django's database {wrapper.alias!r} is {wrapper.display_name}; use one on PostgreSQL or SQLite")
+        raise ConfigError(f"Django's database {wrapper.alias!r} is {wrapper.display_name}; use a PostgreSQL or SQLite database")
     return "sqlite" if wrapper.vendor == "sqlite" else "postgresql"
 
 

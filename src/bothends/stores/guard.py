@@ -69,8 +69,8 @@ def refusal(what: str) -> HandlerEndedTransaction:
     """Returns the error for a handler that tried to end the worker's transaction; ``what`` says how, such as "called
     commit()"."""
     return HandlerEndedTransaction(
-        f"a handler {what} on the worker's connection: the worker commits after the handler has returned, together "
-        f"with the inbox row; remove that (raise an error to roll back; a savepoint is fine)"
+        f"a handler {what} on the worker's connection: the worker commits after the handler has returned, together with the "
+        "inbox row; remove that code (raise an error to roll back; a savepoint is fine)"
     )
 
 
@@ -85,7 +85,7 @@ def outside_refusal() -> EffectNotAllowed:
 def too_late(text: str, **about: object) -> EffectNotAllowed:
     """Returns the error for a task or thread that has outlived its handler. Logs it too, since that task's exception may never
     be retrieved."""
-    _log.warning("used_after_handler", **about, error=text, effect="that work is not done, and is not retried by itself")
+    _log.warning("used_after_handler", **about, error=text, effect="that work is not done, and is not retried automatically")
     return EffectNotAllowed(text)
 
 
@@ -290,11 +290,13 @@ class Guard:
             if run is not None and not run.begun:
                 raise outside_refusal()
             raise too_late(
-                "a connection that was kept from an earlier run of a handler is used, where nothing would commit with the "
-                "message: take ctx.connection anew in each run, and wait in the handler for the threads that it starts"
+                "a connection that was kept from an earlier handler call is being used, so its writes would not commit with "
+                "the message: get ctx.connection again in each call, and wait in the handler for the threads that it starts"
             )
         if self._owner_pid is not None and self._owner_pid != os.getpid():
-            raise RuntimeError("a process that a handler has forked uses the worker's connection: open one of its own there")
+            raise RuntimeError(
+                "a process that a handler has forked uses the worker's connection: open a new connection in that process"
+            )
 
     def allow_statements(self) -> AbstractContextManager[None]:
         """Returns a context manager inside which statements are allowed although no transaction is open (phase ``OUTSIDE``):
@@ -309,7 +311,7 @@ class Guard:
         # The worker has abandoned this thread and given its messages to another. If the old handler wakes up, it must not
         # write.
         if self.revoked is not None and self.revoked():
-            raise StoreUnavailable("the connection was given up")
+            raise StoreUnavailable("the worker has abandoned the connection")
         if self.phase is _HANDLER or self._allowing_blocks:
             return
         if self.phase is _OUTSIDE:
@@ -324,8 +326,8 @@ class Guard:
     def refuse_after_the_end(self) -> NoReturn:
         """Refuses a statement of a handler whose transaction has ended, since it would be committed at once."""
         raise HandlerEndedTransaction(
-            "the handler went on after a statement had ended the worker's transaction (ROLLBACK, ON CONFLICT ROLLBACK, "
-            "RAISE(ROLLBACK)): use a savepoint, or let the error out"
+            "the handler continued after a statement had ended the worker's transaction (ROLLBACK, ON CONFLICT ROLLBACK, "
+            "RAISE(ROLLBACK)): use a savepoint, or let the error propagate"
         )
 
     def refuse(self, what: str) -> None:

@@ -31,7 +31,7 @@ OUTBOX_TURN: Final = "outbox turn"
 BROKER: Final = "broker"
 """The broker to which relays publish."""
 DEBEZIUM: Final = "debezium"
-"""The mark up to which Debezium has confirmed the log. The SQL of docs/how-to/debezium.md writes it."""
+"""The mark up to which Debezium has confirmed the log. The SQL of docs/reference/debezium.md writes it."""
 RESENDING: Final = "resending"
 """The timestamped row that names the resend in progress, and its process."""
 
@@ -73,7 +73,7 @@ Seen = Literal["application", "worker", "handler", "received", "ignored", "stall
 """What workers report of a consumer: their application, their name, their handlers, the types of events with and without a
 handler, errors that stop them from going on, their starts, the address at which they reach the database, and their name again
 if they read bands of priority. Each row has the time of the last report."""
-UNREADABLE_ROW_FIX = "find the program that wrote it; then take the row from a backup, or delete it"
+UNREADABLE_ROW_FIX = "find the program that wrote the row; then restore the row from a backup, or delete it"
 
 _Seconds = Annotated[float, msgspec.Meta(ge=0, le=TIME_MAX)]
 

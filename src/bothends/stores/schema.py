@@ -187,8 +187,8 @@ def plan(store: Store, found: DetectedSchemaState, target: int | None = None) ->
         raise ConfigError(f"{mask(store.url)} {refusal}")
     if found.version > len(available) and target is not None:
         raise ConfigError(
-            f"{mask(store.url)} has schema version {found.version}, and this package knows {len(available)}; go down "
-            "with the release that went up"
+            f"{mask(store.url)} has schema version {found.version}, but this package supports versions up to "
+            f"{len(available)}; downgrade the schema with the release that upgraded it"
         )
     current = min(found.start, len(available))
     target = len(available) if target is None else target
@@ -267,9 +267,13 @@ def _no_relay_runs(store: Store) -> Steps[None]:
 
 
 def apply(store: Store, target: int | None = None, *, connection: Connection | None = None) -> list[str]:
-    """Migrates ``store`` in one transaction, on ``connection`` or a new one, and returns the migrations that were run. Raises
-    ConfigError as ``migrate`` does, after about 20 s if old processes run; and StoreUnavailable, also if other transactions
-    keep a table locked for about 40 s, or several in turn for minutes."""
+    """Migrates the tables of ``store`` in one transaction, and returns the migrations that were run. It uses ``connection``, or
+    opens a new connection.
+
+    Raises ConfigError in the same cases as ``migrate``; if processes of an earlier release are still running, it does so after
+    about 20 s. Raises StoreUnavailable if the database cannot be reached, or if other transactions keep one table locked for
+    about 40 s, or several tables in turn for minutes.
+    """
     active_connection = connection or store.connect(name="bothends schema")
     try:
         for tries_left in reversed(range(TRIES)):
@@ -279,7 +283,7 @@ def apply(store: Store, target: int | None = None, *, connection: Connection | N
             except Exception as error:
                 runs = isinstance(error, _RelaysStillRunning) or sqlstate_of(error) == _WORKERS_RUN
                 if runs and tries_left:
-                    reason = "a relay or worker of the earlier release has not ended"
+                    reason = "a relay or worker of the earlier release is still running"
                 elif fault_of(error) is DatabaseErrorKind.CONTENTION:
                     reason = "another transaction uses a table"
                 elif refusal := _refusal(error):
@@ -293,7 +297,7 @@ def apply(store: Store, target: int | None = None, *, connection: Connection | N
             _log.warning("migration_waits", reason=reason, tries_left=tries_left)
             sleep(LOCK_S)
         raise StoreUnavailable(
-            "the migration could not lock the tables of bothends, and nothing was changed; look in pg_stat_activity for a long "
+            "the migration could not lock the bothends tables, and nothing was changed; look in pg_stat_activity for a long "
             "transaction, such as a backup or a handler, and try again when it has ended, or with busy consumers paused"
         )
     finally:

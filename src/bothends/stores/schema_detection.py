@@ -58,8 +58,8 @@ class DetectedSchemaState(NamedTuple):
         """Returns why this package must neither use nor migrate the tables, as the end of a sentence about the database."""
         if self.oldest_code > self.latest:
             return (
-                f"has schema version {self.version}, which needs a bothends that knows version {self.oldest_code}, and "
-                f"this one knows {self.latest}; upgrade bothends"
+                f"has schema version {self.version}, which needs a bothends release that supports schema version "
+                f"{self.oldest_code}, but this release supports up to {self.latest}; upgrade bothends"
             )
         if not self.faults:
             return None
@@ -67,12 +67,12 @@ class DetectedSchemaState(NamedTuple):
         faults = ", ".join(self.faults[:_FAULTS_SHOWN]) + (f", and {more} more" if more > 0 else "")
         if not self.version:
             return (
-                f"has no schema version of bothends, but {faults}; give bothends a schema or database of its own, or "
-                "restore its table meta"
+                f"has no bothends schema version, but {faults}; give bothends a schema or database of its own, or restore its "
+                "table meta"
             )
         return (
-            f"has tables of no known shape: they say version {self.version}, but {faults}; undo the change (`bothends "
-            "schema sql` prints the original statements), or finish the migrations with the release that began them"
+            f"has tables of no known shape: they say version {self.version}, but {faults}; undo the change (`bothends schema "
+            "sql` prints the original statements), or finish the migrations with the release that began them"
         )
 
     def problem(self) -> str | None:
@@ -85,7 +85,7 @@ class DetectedSchemaState(NamedTuple):
             if self.first_line
             else f"schema version {self.version}"
             if self.version
-            else "no tables of bothends"
+            else "no bothends tables"
         )
         return f"has {has}, and this package needs version {self.latest}; run `bothends schema apply`"
 
@@ -136,7 +136,7 @@ def _read(admin: AdminSteps, latest: int) -> Steps[DetectedSchemaState]:
         )
         stamps = dict(read.rows)
     if odd := [name for name, value in stamps.items() if not (str(value).isdecimal() and len(str(value)) < 10)]:
-        return DetectedSchemaState(0, latest, faults=(f"the row {odd[0]} of meta has no number",))
+        return DetectedSchemaState(0, latest, faults=(f"the row {odd[0]} of the table meta is not a number",))
     version = int(stamps.get(meta.SCHEMA_VERSION, 0))
     oldest_code = int(stamps.get(meta.OLDEST_CODE, 1))
     known = _known(admin.dialect.name)
@@ -151,7 +151,7 @@ def _read(admin: AdminSteps, latest: int) -> Steps[DetectedSchemaState]:
     ]
     stray = known[version].keys() - known[_STAMPED] if first_line and version in known else set()
     others = columns.keys() - expected - stray
-    faults += [f"a table {table} is there already" for table in known.get(latest, {}) if table in others]
+    faults += [f"a table {table} already exists" for table in known.get(latest, {}) if table in others]
     return DetectedSchemaState(version, latest, oldest_code, first_line and not faults, tuple(faults))
 
 

@@ -39,7 +39,7 @@ def mark_for_caller(store: Store, name: str) -> Steps[bool]:
     if live_relay is not None:
         raise ConfigError(
             f"the relay {live_relay} cannot publish to {name}, and would send this call to the wrong broker; start a relay "
-            f"that has the {name} set-up, which takes over from it"
+            f"that is configured for {name}, which will then take over"
         )
     # A relay whose lease has run out may only be frozen. Without its registration it checks the mark before it goes on.
     yield from _end_registrations(store)

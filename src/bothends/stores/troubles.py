@@ -176,7 +176,7 @@ class ServerErrorHealthReporter:
             trouble = HealthProblem(
                 "refused",
                 f"{mask(url)} refuses {self._who}: {safe_error_text(error)}",
-                "see `refused` in the log, and remove the cause; it is tried again, and nothing is lost meanwhile",
+                "see `refused` in the log, and remove the cause; the operation is retried, and nothing is lost meanwhile",
             )
             self._write(note(self._store.admin, self._place, self._reporter, trouble))
 

@@ -62,7 +62,9 @@ def _read(payload: bytes, schema: Any, unicode_errors: str) -> Any:
     source = io.BytesIO(payload)
     value = fastavro.schemaless_reader(source, schema, None, handle_unicode_errors=unicode_errors)
     if source.read(1):
-        raise Undecodable("the body is longer than its Avro schema says: it was written with another one", reason="schema")
+        raise Undecodable(
+            "the body is longer than its Avro schema says: it was written with a different schema", reason="schema"
+        )
     return value
 
 
@@ -94,7 +96,7 @@ def _parsed(text: bytes) -> Any:
     try:
         return fastavro.parse_schema(json.loads(text))
     except Exception as error:
-        raise Undecodable(f"its schema is no complete Avro schema: {describe_error(error)}", reason="schema") from error
+        raise Undecodable(f"the schema is not a complete Avro schema: {describe_error(error)}", reason="schema") from error
 
 
 def fingerprint_of(text: bytes) -> bytes:
@@ -134,5 +136,5 @@ def _type(schema: Schema, name: str) -> Any:
         return {"type": "map", "values": _type(schema["additionalProperties"], name)}
     raise ConfigError(
         f"{name.replace('__', '.')} has no Avro type; avoid Any, fixed tuples, classes that contain themselves and field "
-        f"names beyond A-Z a-z 0-9 _, or use codec='json-schema'"
+        "names with characters other than A-Z a-z 0-9 _, or use codec='json-schema'"
     )

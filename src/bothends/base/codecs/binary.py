@@ -96,7 +96,7 @@ def _converted(body: bytes | ParsedBody, mark: bytes, places: dict[_Path, str]) 
         except UnicodeDecodeError:  # binary data, for a model that reads text
             return ParsedBody(rewritten(_exact(body.removeprefix(BOM_UTF8)), parsed=True))
     except (msgspec.DecodeError, ValueError, ArithmeticError, RecursionError) as error:
-        raise Undecodable(f"the body is not what its header {_HEADER} says: {error}") from error
+        raise Undecodable(f"the body does not match its header {_HEADER}: {error}") from error
 
 
 def _number(token: str) -> float | Decimal:

@@ -75,8 +75,8 @@ def event_of(message: Message, wanted: EventType, *, answer: bool = False) -> ob
     cast = wanted.casts.get("up")
     if cast is None:
         raise Undecodable(
-            f"{message.type} has version {written}, and the oldest that this consumer reads is {wanted.version}; write a "
-            f"function with @upcast, then redrive",
+            f"{message.type} has version {written}, but the oldest version that this consumer can read is {wanted.version}; "
+            "write a function with @upcast, then redrive",
             reason="schema",
         )
     old = event_of(message, cast.older, answer=answer)
@@ -94,8 +94,8 @@ def event_of(message: Message, wanted: EventType, *, answer: bool = False) -> ob
         raise Undecodable(f"{name} is asynchronous; write it with def and without I/O, then redrive", reason="schema")
     if not isinstance(new, wanted.cls):
         raise Undecodable(
-            f"{name} returned a {type(new).__qualname__}; return one {wanted.cls.__qualname__} (to drop events say "
-            f"may_drop=True, to split one let a handler emit its parts)",
+            f"{name} returned a {type(new).__qualname__}; return a single {wanted.cls.__qualname__} (to drop events, set "
+            "may_drop=True; to split an event, emit the parts from a handler)",
             reason="schema",
         )
     return new

@@ -51,7 +51,7 @@ class ValueTypeMismatch(Exception):
 
 
 def _wrong(value: Any, wanted: str) -> ValueTypeMismatch:
-    return ValueTypeMismatch(f"{wanted} is declared, got {type(value).__name__}")
+    return ValueTypeMismatch(f"expected {wanted}, got {type(value).__name__}")
 
 
 def _exactly(cls: type, wanted: str) -> Check:
@@ -84,14 +84,14 @@ def _check_float(value: Any) -> None:
     elif not isinstance(value, float):
         raise _wrong(value, "float")
     elif not math.isfinite(value):
-        raise ValueTypeMismatch("NaN and infinity are no JSON")
+        raise ValueTypeMismatch("NaN and infinity are not valid JSON")
 
 
 def _check_decimal(value: Any) -> None:
     if not isinstance(value, Decimal):
         raise _wrong(value, "Decimal")
     if not value.is_finite():
-        raise ValueTypeMismatch("NaN and infinity are no JSON")
+        raise ValueTypeMismatch("NaN and infinity are not valid JSON")
 
 
 def _check_datetime(value: Any) -> None:
@@ -130,7 +130,10 @@ def check_plain(value: Any, depth: int = 0) -> None:
     elif (base := _base_kind(value)) is not None:
         _PLAIN[base](value)
     else:
-        raise ValueTypeMismatch(f"{cls.__name__} has no JSON form; use dicts, lists, text, numbers and the exact types")
+        raise ValueTypeMismatch(
+            f"{cls.__name__} cannot be encoded as JSON; use dicts, lists, strings, numbers, or types such as Decimal, UUID "
+            "and datetime"
+        )
 
 
 def _check_json_only(value: Any, depth: int = 0) -> None:
@@ -143,7 +146,7 @@ def _check_json_only(value: Any, depth: int = 0) -> None:
     elif cls is dict or cls is list:
         _each(value, _check_json_only, depth)
     else:
-        raise ValueTypeMismatch(f"{cls.__name__} under Any would arrive as something else; declare its type")
+        raise ValueTypeMismatch(f"{cls.__name__} in a field of type Any would be decoded as a different type; declare its type")
 
 
 def _each(value: Any, check: Callable[[Any, int], None], depth: int) -> None:
@@ -152,7 +155,9 @@ def _each(value: Any, check: Callable[[Any, int], None], depth: int) -> None:
     named = isinstance(value, dict)
     for name, item in value.items() if named else enumerate(value):
         if named and type(name) is not str:
-            raise ValueTypeMismatch(f"the name {name!r:.40} is of type {type(name).__name__}, JSON's names are text")
+            raise ValueTypeMismatch(
+                f"the key {name!r:.40} is of type {type(name).__name__}, but JSON object keys must be strings"
+            )
         try:
             check(item, depth + 1)
         except ValueTypeMismatch as problem:
@@ -198,7 +203,7 @@ def as_base(value: Any) -> Any:
     consumers get. Encoders call it for types that they do not know."""
     base = _base_kind(value)
     if base is None:
-        raise TypeError(f"{type(value).__name__} has no JSON form")
+        raise TypeError(f"{type(value).__name__} cannot be encoded as JSON")
     return _AS_BASE[base](value)
 
 
@@ -331,7 +336,8 @@ class _TypeCheckCompiler:
             declared(name)
             if isinstance(name, bool | tuple | None):
                 raise ValueTypeMismatch(
-                    f"JSON's names are text, so this {type(name).__name__} could not be read; use text or a number"
+                    f"JSON object keys are strings, so this {type(name).__name__} key could not be decoded; use a string or a "
+                    "number"
                 )
 
         return check
@@ -375,7 +381,7 @@ class _TypeCheckCompiler:
             if type(value) is not dict:
                 raise _wrong(value, "dict")
             for name in value.keys() - plan.keys():
-                raise ValueTypeMismatch("this name is not declared and would be lost").inside(f".{name}")
+                raise ValueTypeMismatch("this key is not declared and would be lost").inside(f".{name}")
             for name, (required, test) in plan.items():
                 if name in value:
                     _at(f".{name}", test, value[name])
@@ -387,8 +393,8 @@ class _TypeCheckCompiler:
 
 def _unsupported(info: mi.Type, path: str) -> str:
     cls = getattr(info, "cls", type(info))
-    advice = "make the event itself a pydantic model" if is_pydantic(cls) else "declare a type that JSON can carry"
-    return f"field {path.lstrip('.') or '(whole)'}: {getattr(cls, '__qualname__', cls)} cannot be carried; {advice}"
+    advice = "make the event itself a pydantic model" if is_pydantic(cls) else ("declare a type that can be encoded as JSON")
+    return f"field {path.lstrip('.') or '(whole)'}: {getattr(cls, '__qualname__', cls)} cannot be serialized; {advice}"
 
 
 def _at(step: str, check: Check, value: Any) -> None:
@@ -431,7 +437,7 @@ def _literal(values: tuple[Any, ...]) -> Check:
 
     def check(value: Any) -> None:
         if not isinstance(value, str | int | None) or (type(value), value) not in allowed:
-            raise ValueTypeMismatch(f"is none of {', '.join(map(repr, values))}")
+            raise ValueTypeMismatch(f"is not one of {', '.join(map(repr, values))}")
 
     return check
 
@@ -455,7 +461,7 @@ def _positions(cls: Any, checks: list[Check]) -> Check:
         if type(value) is not cls:
             raise _wrong(value, cls.__qualname__)
         if len(value) != len(checks):
-            raise ValueTypeMismatch(f"has {len(value)} items, {len(checks)} are declared")
+            raise ValueTypeMismatch(f"has {len(value)} items, but {len(checks)} are declared")
         for position, (item, test) in enumerate(zip(value, checks, strict=True)):
             _at(f"[{position}]", test, item)
 

@@ -116,7 +116,7 @@ def _message(record: Record, attributes: dict[str, str], headers: Headers, body:
     take = attributes.pop
     specversion = take("specversion", "1.0")
     if specversion[:2] != "1.":
-        raise Undecodable(f"{_place(record)}: CloudEvents {specversion[:20]!r} is not understood, only 1.x")
+        raise Undecodable(f"{_place(record)}: CloudEvents {specversion[:20]!r} is not supported, only 1.x")
     if "partitionkey" in attributes and attributes["partitionkey"].encode() == record.key:
         del attributes["partitionkey"]
     version = _version(attributes.get("dataversion", ""))
@@ -147,7 +147,7 @@ def _message(record: Record, attributes: dict[str, str], headers: Headers, body:
 
 
 def _missing(record: Record, name: str, reason: str = "undecodable") -> str:
-    other = " or, at RabbitMQ, the property message_id" if name == "id" else ""
+    other = (" or, on RabbitMQ, the property message_id") if name == "id" else ""
     raise Undecodable(
         f"{_place(record)} has no CloudEvents {name} (header ce_{name}{other}, 1 to {ATTRIBUTE_MAX} bytes of UTF-8 without "
         f"control characters); for records of another format declare consumer(format=ForeignJson(...))",
@@ -167,7 +167,7 @@ def _structured(record: Record, content_type: str) -> Message:
     if media_type.startswith("application/cloudevents-batch"):
         raise Undecodable(f"{_place(record)}: CloudEvents batch mode is not accepted; send one event per record")
     if media_type != "application/cloudevents+json":
-        raise Undecodable(f"{_place(record)}: the event format {media_type[:60]!r} is not understood, only JSON")
+        raise Undecodable(f"{_place(record)}: the event format {media_type[:60]!r} is not supported, only JSON")
     if record.value is None:
         raise Undecodable(f"{_place(record)}: structured mode without a value", reason="no_id")
     try:
@@ -189,17 +189,17 @@ def _member(name: str, raw: msgspec.Raw) -> str | None:
         return None
     if isinstance(value, str):
         if not is_text(value) or len(value.encode()) > ATTRIBUTE_MAX:
-            raise ValueError(f"{name} holds control characters or has more than {ATTRIBUTE_MAX} bytes")
+            raise ValueError(f"{name} contains control characters or has more than {ATTRIBUTE_MAX} bytes")
         return value
     if isinstance(value, (bool, int)):
         return bytes(raw).decode()
-    raise ValueError(f"{name} is neither text, integer nor boolean")
+    raise ValueError(f"{name} must be a string, an integer or a boolean")
 
 
 def _data(data: msgspec.Raw | None, data_base64: msgspec.Raw | None, attributes: dict[str, str]) -> bytes | None:
     if data_base64 is not None:
         if data is not None:
-            raise ValueError("data and data_base64 exclude each other")
+            raise ValueError("data and data_base64 cannot be used together")
         return base64.b64decode(msgspec.json.decode(data_base64, type=str), validate=True)
     if data is None:
         return None

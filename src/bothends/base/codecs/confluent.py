@@ -152,7 +152,10 @@ def framed(body: bytes, event: EventType, topic: str) -> tuple[bytes, str, Heade
         before = msgspec.json.decode(sent)
         after = msgspec.json.decode(got)
         fields = ", ".join(field for field in before | after if before.get(field, ...) != after.get(field, ...))
-        raise InvalidEvent(f"{name}.{fields}: would not arrive as it is; give it a {format.kind} type that holds this value")
+        raise InvalidEvent(
+            f"{name}.{fields}: the value would change when it is encoded and decoded; give the field a {format.kind} type "
+            "that holds this value"
+        )
     subject = f"{format.kind} {subject_of(event, topic)}".encode()
     fingerprint_headers = [] if format.fingerprint is None else [(FINGERPRINT, format.fingerprint)]
     return NO_ID + payload, format.content_type, [*fingerprint_headers, (SCHEMA, schema), (SUBJECT, subject)]

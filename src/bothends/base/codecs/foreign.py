@@ -47,24 +47,26 @@ def _cloud_event(record: Record) -> Message | None:
 
 
 class ForeignJson:
-    """Says where a foreign JSON object keeps what CloudEvents calls id, type, source, time and data.
+    """Describes a JSON message format other than CloudEvents, by naming the fields that hold the id, type, source, time and
+    data.
 
-    ``id``, ``key``, ``time`` and ``version`` name a field, or are functions of the message (its body is then the whole
-    record). ``type`` and ``source`` are constants or functions; ``type_field`` and ``source_field`` name a field instead.
-    ``data`` names the field with the event itself; without it the event is the whole object. A dot leads into nested
-    objects and lists: ``"headers.traceId"``, ``"messageType.0"``. ``time_unit``: the time is a number of ``"ms"`` or ``"s"``
-    since 1970; without it the time is text. A key or version such as ``2.0`` is the whole number.
+    ``id``, ``key``, ``time`` and ``version`` are field names, or functions that take the message (whose body is then the whole
+    record). ``type`` and ``source`` are constants or functions; use ``type_field`` and ``source_field`` to name a field
+    instead. ``data`` names the field that holds the event itself; without ``data``, the event is the whole object. Use dots to
+    reach into nested objects and lists: ``"headers.traceId"``, ``"messageType.0"``. Set ``time_unit`` to ``"ms"`` or ``"s"`` if
+    the time is a number since 1970; otherwise the time is a string. A key or version such as ``2.0`` is read as an integer.
+    ``source`` defaults to ``topic:<name>``. If ``key`` is not given, or the field is absent, the record's own key is used for
+    ordering.
 
-    Deduplication is as good as the id. ``ForeignJson.POSITION`` (topic, partition, offset, and the topic's id) tells copies of
-    a record apart only by where they lie: what a producer sends twice is handled twice. A topic that was deleted and made anew
-    has another id. ``ForeignJson.BODY_HASH`` takes equal bodies for one event: two real events that look alike become one.
-    ``source`` defaults to ``topic:<name>``.
-    Without ``key``, or where the field is absent, the record's own key orders.
+    Deduplication is only as reliable as the id. ``ForeignJson.POSITION`` uses the record's position (topic, partition, offset
+    and the topic's id) as the id, so a message that a producer sends twice is handled twice. A topic that was deleted and
+    recreated has a new topic id. ``ForeignJson.BODY_HASH`` treats equal bodies as one event, so of two distinct events with the
+    same body, only one is handled.
 
-    A CloudEvent in the same topic keeps its own id, source and type, so the inbox still knows it after a format was added.
+    A CloudEvent in the same topic keeps its own id, source and type, so the inbox still recognises it after you add a format.
 
-    Raises ConfigError for an empty name other than ``key`` and ``time``, for ``type`` and ``type_field`` together (or
-    neither), and for ``source`` and ``source_field`` together.
+    Raises ConfigError if a name other than ``key`` and ``time`` is empty, if both or neither of ``type`` and ``type_field`` are
+    given, or if both ``source`` and ``source_field`` are given.
     """
 
     POSITION: Final[Callable[[Message], str]] = staticmethod(_position)
@@ -88,11 +90,11 @@ class ForeignJson:
         names = (id, type, type_field, version, source, source_field, data)
         if "" in names or (type is None) == (type_field is None) or (source is not None and source_field is not None):
             raise ConfigError(
-                "ForeignJson: id and one of type or type_field are needed, source and source_field exclude each other, and "
-                "only key and time may be empty"
+                "ForeignJson: id and exactly one of type and type_field are required, source and source_field cannot be used "
+                "together, and only key and time may be empty"
             )
         if time_unit not in (None, *_UNITS):
-            raise ConfigError(f"ForeignJson: time_unit is 'ms' or 's', not {time_unit!r}")
+            raise ConfigError(f"ForeignJson: time_unit must be 'ms' or 's', not {time_unit!r}")
         self.id = id
         self.version = version
         self.key = key
@@ -192,7 +194,7 @@ class ForeignJson:
         try:
             return _object.decode(record.value.removeprefix(BOM_UTF8))
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
-            raise Undecodable(f"record {':'.join(map(str, record.origin))} is no JSON object: {error}") from error
+            raise Undecodable(f"record {':'.join(map(str, record.origin))} is not a JSON object: {error}") from error
 
     def _data(self, message: Message, fields: _Fields) -> bytes | None:
         if self.data is None or message.body is None:
@@ -211,8 +213,8 @@ class ForeignJson:
         missing += [name for name in ("version", "time") if callable(getattr(self, name))]
         if missing:
             raise ConfigError(
-                f"Service(format=...) writes events too: {', '.join(missing)} must name a field; a consumer alone may have "
-                f"functions and constants: consumer(format=...)"
+                f"Service(format=...) is also used to write events, so {', '.join(missing)} must name a field; functions and "
+                "constants are only allowed in consumer(format=...)"
             )
 
     def written(self, data: bytes, *, id: str, type: str, source: str, time: str, version: int) -> bytes:
@@ -225,7 +227,7 @@ class ForeignJson:
         try:
             msgspec.json.decode(data, type=msgspec.Raw)
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
-            raise InvalidEvent(f"the service's format is JSON, and the body of {type!r} is not: {error}") from error
+            raise InvalidEvent(f"the service's format is JSON, but the body of {type!r} is not valid JSON: {error}") from error
         when: str | int = time
         if self.time_unit is not None:
             when = (datetime.fromisoformat(time) - _EPOCH) // _UNITS[self.time_unit]
@@ -264,7 +266,8 @@ def _required_value(message: Message, fields: _Fields, what: str, rule: Rule | N
     if not isinstance(value, str) or not is_name(value):
         rule_name = f"field {rule!r}" if isinstance(rule, str) else getattr(rule, "__name__", "function")
         raise Undecodable(
-            f"record {_position(message)}: its {what} rule ({rule_name}) gives no {what} of 1 to {ATTRIBUTE_MAX} bytes of text",
+            f"record {_position(message)}: its {what} rule ({rule_name}) did not return a valid {what} of 1 to "
+            f"{ATTRIBUTE_MAX} bytes of text",
             reason=reason,
         )
     return value
@@ -355,7 +358,7 @@ def _version(message: Message, text: str | None, rule: Rule | None) -> int | Non
         return None
     if not text.isdecimal() or not text.isascii() or len(text) > 40 or not 1 <= int(text) <= VERSION_MAX:
         field = f" (field {rule!r})" if isinstance(rule, str) else ""
-        raise Undecodable(f"record {_position(message)}: its version {text[:40]!r} is no whole number from 1 on{field}")
+        raise Undecodable(f"record {_position(message)}: its version {text[:40]!r} is not a positive integer{field}")
     return int(text)
 
 

@@ -113,8 +113,8 @@ def codec_for(kind: Any) -> Codec:
         raise
     except Exception as error:
         raise ConfigError(
-            f"{name} cannot be carried as JSON: {error}. Its annotations must be importable where it is defined, and of types "
-            f"that JSON tells apart"
+            f"{name} cannot be encoded as JSON: {error}. Its annotations must be importable where it is defined, and must use "
+            "types that can be distinguished in JSON"
         ) from error
 
 
@@ -154,11 +154,14 @@ class _JsonCodec:
         except ValueTypeMismatch as problem:
             raise InvalidEvent(f"{self._name}{problem.path}: {problem}") from None
         except UnicodeEncodeError:
-            raise InvalidEvent(f"{self._name}{find_unencodable(value)}: a lone surrogate is no text; clean it first") from None
+            raise InvalidEvent(
+                f"{self._name}{find_unencodable(value)}: the string contains a lone surrogate, which cannot be encoded; "
+                "remove it first"
+            ) from None
         except RecursionError:
             raise InvalidEvent(f"{self._name}: nested too deeply, or contains itself") from None
         except msgspec.ValidationError as error:
-            raise InvalidEvent(f"{self._name}: no reader would accept it: {error}") from error
+            raise InvalidEvent(f"{self._name}: consumers could not decode the event: {error}") from error
         return body
 
     def _with_sets_as_lists(self, value: Any) -> Any:
@@ -195,7 +198,7 @@ class _JsonCodec:
 
     def _undecodable(self, error: Exception) -> Undecodable:
         if isinstance(error, msgspec.ValidationError):
-            return Undecodable(f"the body does not fit this consumer's {self._name}: {error}", reason="schema")
+            return Undecodable(f"the body does not match this consumer's {self._name}: {error}", reason="schema")
         if isinstance(error, (msgspec.DecodeError, UnicodeError, RecursionError)):
             return Undecodable(f"{self._name}: no JSON: {error}")
         return Undecodable(f"{self._name}: {quote_error(error)}", reason="schema")

@@ -44,7 +44,7 @@ class PydanticModelCodec:
         except ValidationError as error:
             first = error.errors(include_url=False, include_input=False)[0]
             where = ".".join(str(step) for step in first["loc"])
-            raise InvalidEvent(f"{self._name}.{where}: no reader would accept it: {first['msg']}") from None
+            raise InvalidEvent(f"{self._name}.{where}: consumers could not decode the event: {first['msg']}") from None
         except (PydanticSerializationError, UnicodeEncodeError) as error:
             advice = f"; for binary bytes {_BASE64}" if "utf-8 sequence" in str(error) or "utf-8 byte" in str(error) else ""
             raise InvalidEvent(f"{self._name}{self._unwritable(value)}: cannot be written as JSON: {error}{advice}") from None
@@ -53,7 +53,7 @@ class PydanticModelCodec:
         if _difference(value, back, "", False) is None:
             return body
         if (place := _difference(value, back, "", True)) is not None:
-            raise InvalidEvent(f"{self._name}{place}: would not arrive as it is")
+            raise InvalidEvent(f"{self._name}{place}: the value would change when it is encoded and decoded")
         return self._dump(back, by_alias=True, round_trip=True, warnings=False)  # each value in its declared type's form
 
     def decode(self, body: bytes) -> Any:
@@ -80,7 +80,7 @@ class PydanticModelCodec:
             errors = error.errors(include_url=False, include_input=False)
             reason = "undecodable" if errors[0]["type"] == "json_invalid" else "schema"
             text = "; ".join(f"{'.'.join(map(str, e['loc']))}: {e['msg']}" for e in errors[:5])
-            return Undecodable(f"the body does not fit this consumer's {self._name}: {text}", reason=reason)
+            return Undecodable(f"the body does not match this consumer's {self._name}: {text}", reason=reason)
         if isinstance(error, (UnicodeError, RecursionError)):
             return Undecodable(f"{self._name}: no JSON: {error}")
         return Undecodable(f"{self._name}: {quote_error(error)}", reason="schema")
@@ -98,7 +98,9 @@ class PydanticModelCodec:
             read = self._read(body)  # If this fails too, its error is the one to report.
         if _exact_numbers(body, lambda token: Decimal(token).as_tuple()) is None:  # 1e-7 is Python's 1e-07
             return read
-        raise Undecodable(f"{self._name}: a number that a float would round; send Decimals as strings", reason="schema")
+        raise Undecodable(
+            f"{self._name}: the body has a number that would be rounded as a float; send Decimals as strings", reason="schema"
+        )
 
     def _unwritable(self, value: BaseModel) -> str:
         for name in value.__dict__:
@@ -185,7 +187,7 @@ def _refused(value: Any, path: str) -> Iterator[tuple[str, str]]:
         if value.utcoffset() is None:
             yield path, "a datetime without a time zone; use datetime.now(timezone.utc)"
     elif (isinstance(value, float) and not math.isfinite(value)) or (isinstance(value, Decimal) and not value.is_finite()):
-        yield path, "NaN and infinity are no JSON"
+        yield path, ("NaN and infinity are not valid JSON")
 
 
 def _difference(value: Any, back: Any, path: str, others: bool) -> str | None:

@@ -1,7 +1,8 @@
 """Checks and encodes an event for the outbox, before any SQL: a refused event leaves the transaction as it was.
 
 It also refuses an event that is too large for the service's broker, by the limits in ``base/config/urls.py``, or that
-Debezium cannot publish, and reads the records that Debezium's outbox router makes from outbox rows (docs/how-to/debezium.md).
+Debezium cannot publish, and reads the records that Debezium's outbox router makes from outbox rows
+(docs/reference/debezium.md).
 """
 
 import re
@@ -206,7 +207,7 @@ def reply_row(answer: object) -> OutboxRow:
     and so cannot carry a schema."""
     declared = find_event_type(type(answer))
     if declared is not None and declared.codec is not None:
-        raise InvalidEvent(f"{declared.type} has codec=, which a reply cannot have; reply with a class without it")
+        raise InvalidEvent(f"{declared.type} has codec=, which a reply cannot have; reply with a class that has no codec")
     return outbox_row(answer, source="reply", default_topic="replies", key=None)
 
 
@@ -232,17 +233,19 @@ def _type(event: object, explicit_type: str | None) -> tuple[EventType | None, s
         elif name is None:
             name = event.type
     elif event is None:
-        raise TypeError("None is no event; to say that an entity is gone add Tombstone(type, key=...)")
+        raise TypeError("None is not an event; to mark an entity as deleted, add Tombstone(type, key=...)")
     elif isinstance(event, type):
         raise TypeError(f"{event.__qualname__} is a class; add an instance of it")
     elif cls not in _BARE:
         declared = find_event_type(cls)
         if declared is None and not isinstance(event, _BARE) and not is_event_like(cls):
-            raise TypeError(f"a {cls.__qualname__} is no event: add a dataclass, a Struct, a pydantic model, a dict or bytes")
+            raise TypeError(
+                f"a {cls.__qualname__} is not an event: add a dataclass, a Struct, a pydantic model, a dict or bytes"
+            )
     if name is None and declared is not None:
         return declared, declared.type
     if name is None:
-        raise InvalidEvent(f"type= is needed: {cls.__qualname__} itself has no @event that names one")
+        raise InvalidEvent(f"type= is required, because {cls.__qualname__} itself is not decorated with @event")
     check_text("type", name, LIMITS.type_chars)
     return declared, name
 
@@ -258,13 +261,13 @@ def _key(event: object, declared: EventType | None, explicit_key: str | Unset | 
     elif isinstance(explicit_key, str):
         key = explicit_key
     else:
-        raise InvalidEvent(f"key is a str or None, got {explicit_key.__class__.__qualname__}; write key=str(...)")
+        raise InvalidEvent(f"key must be a str or None, got {explicit_key.__class__.__qualname__}; write key=str(...)")
     if key.__class__ is not str:
         if isinstance(key, (bool, Enum)) or not isinstance(key, (str, int, UUID)):
             raise InvalidEvent(f"key is a {key.__class__.__qualname__}; it must be a str, an int or a UUID")
         key = str(key)
     if "\0" in key or (not key.isascii() and _SURROGATE.search(key)):
-        raise InvalidEvent("key holds a NUL or a lone surrogate, which is no text")
+        raise InvalidEvent("key contains a NUL character or a lone surrogate, which is not allowed")
     encoded: bytes = key.encode()
     if len(encoded) > LIMITS.key_bytes:
         raise InvalidEvent(f"key has {len(encoded)} bytes, the limit is {LIMITS.key_bytes}")
@@ -285,7 +288,7 @@ def sequence_of(event: object, declared: EventType) -> tuple[bytes, int] | None:
 def _declared_key(event: object, declared: EventType | None) -> Any:
     if isinstance(event, Tombstone):
         if event.key is None:
-            raise MissingKey("a tombstone says which key is gone: Tombstone(type, key=...)")
+            raise MissingKey("a tombstone needs the key of the deleted entity: Tombstone(type, key=...)")
         return event.key
     rule = declared.key if declared is not None else None
     if declared is None or rule is None:
@@ -294,8 +297,8 @@ def _declared_key(event: object, declared: EventType | None) -> Any:
     if key is None:
         name = rule if isinstance(rule, str) else getattr(rule, "__name__", "its function")
         raise MissingKey(
-            f"{declared.cls.__qualname__}: the declared key ({name}) is None; flush before you build the event, or say "
-            f"key=None for an event without order"
+            f"{declared.cls.__qualname__}: the declared key ({name}) is None; flush before you build the event, or pass "
+            "key=None if the event needs no ordering"
         )
     return key
 
@@ -315,16 +318,16 @@ def _headers(headers: Headers, repeated: bool) -> list[tuple[str, bytes]]:
     seen: set[str] = set()
     for pair in headers:
         if pair.__class__ is not tuple or len(pair) != 2:
-            raise InvalidEvent(f"headers are pairs (name, bytes), got {pair.__class__.__qualname__}")
+            raise InvalidEvent(f"headers must be (name, bytes) pairs, got {pair.__class__.__qualname__}")
         name, value = pair
         check_text("header name", name, LIMITS.header_name_chars)
         lower = name.lower()
         if lower.startswith("ce_") or lower == "content-type":
-            raise InvalidEvent(f"header {name!r} is the envelope's own; use the parameters of add")
+            raise InvalidEvent(f"header {name!r} is reserved for the envelope; use the parameters of add instead")
         if not isinstance(value, _BYTES):
             raise InvalidEvent(f"header {name!r}: its value is a {value.__class__.__qualname__}, it must be bytes")
         if not repeated and name in seen:
-            raise InvalidEvent(f"header {name!r} stands twice, which this service's broker cannot carry")
+            raise InvalidEvent(f"header {name!r} appears twice, which this service's broker does not support")
         seen.add(name)
         checked.append((name, bytes(value)))
     return checked
@@ -346,7 +349,7 @@ def _topic(explicit_topic: str | None, declared: EventType | None, default: str)
     if topic is None:
         topic = default
     if len(topic) > LIMITS.topic_chars or not _is_topic(topic):
-        raise InvalidEvent(f"topic {topic!r:.80} is not 1 to {LIMITS.topic_chars} characters of A-Z a-z 0-9 . _ -")
+        raise InvalidEvent(f"topic {topic!r:.80} must consist of 1 to {LIMITS.topic_chars} of the characters A-Z a-z 0-9 . _ -")
     return topic
 
 
@@ -354,7 +357,7 @@ def _version(explicit_version: int | None, declared: EventType | None) -> int:
     if explicit_version is None:
         return declared.version if declared is not None else 1
     if type(explicit_version) is not int or not 1 <= explicit_version <= VERSION_MAX:
-        raise InvalidEvent(f"version is a whole number from 1 to {VERSION_MAX}, not {explicit_version!r:.40}")
+        raise InvalidEvent(f"version must be a whole number from 1 to {VERSION_MAX}, not {explicit_version!r:.40}")
     return explicit_version
 
 
@@ -380,15 +383,15 @@ def _attributes(
 def _due(delay: timedelta | None, deliver_at: datetime | None) -> tuple[datetime | None, float | None]:
     if delay is not None:
         if deliver_at is not None:
-            raise InvalidEvent("delay and deliver_at exclude each other")
+            raise InvalidEvent("delay and deliver_at cannot be used together")
         if not isinstance(delay, timedelta):
-            raise InvalidEvent(f"delay is a timedelta, got {delay.__class__.__qualname__}")
+            raise InvalidEvent(f"delay must be a timedelta, got {delay.__class__.__qualname__}")
         if delay > LIMITS.delay:
             raise InvalidEvent(f"delay is {delay.days} days, the limit is {LIMITS.delay.days}")
         return None, delay.total_seconds() if delay > timedelta(0) else None
     assert deliver_at is not None
     if not isinstance(deliver_at, datetime):
-        raise InvalidEvent(f"deliver_at is a datetime, got {deliver_at.__class__.__qualname__}")
+        raise InvalidEvent(f"deliver_at must be a datetime, got {deliver_at.__class__.__qualname__}")
     if deliver_at.utcoffset() is None:
         raise InvalidEvent("deliver_at has no time zone; use datetime.now(timezone.utc) + ...")
     try:
@@ -412,11 +415,11 @@ def check_text(field: str, value: object, limit: int) -> None:
     if value.__class__ is str and 0 < len(value) <= limit and value.isprintable():
         return
     if not isinstance(value, str):
-        raise InvalidEvent(f"{field} is a str, got {value.__class__.__qualname__}")
+        raise InvalidEvent(f"{field} must be a str, got {value.__class__.__qualname__}")
     if not value or len(value) > limit:
         raise InvalidEvent(f"{field} has {len(value)} characters; 1 to {limit} are allowed")
     if not is_text(value):
-        raise InvalidEvent(f"{field} holds a control character (NUL for one) or a lone surrogate, which is no text")
+        raise InvalidEvent(f"{field} contains a control character (such as NUL) or a lone surrogate, which is not allowed")
 
 
 class BrokerSizeChecker:
@@ -446,8 +449,10 @@ class BrokerSizeChecker:
         body = row.body or b""
         encoded = limit.text_only and not _is_text(body)
         if (size := head + ((len(body) + 2) // 3 * 4 if encoded else len(body))) > limit.bytes:
-            how = " (the body as base64, since it is no text)" if encoded else ""
-            higher = f", or set {limit.option} in the broker's URL if it takes more" if limit.option else ""
+            how = (" (the body as base64, since it is not text)") if encoded else ""
+            higher = (
+                (f", or set {limit.option} in the broker's URL if the broker accepts larger messages") if limit.option else ""
+            )
             raise InvalidEvent(
                 f"{row.type}: body, key and headers need {size} bytes{how} on {limit.name}, whose limit is {limit.bytes}; keep "
                 f"the content elsewhere and add a reference to it{higher}"
@@ -461,7 +466,7 @@ def _limit_of(url: str | None) -> BrokerSizeLimit | None:
     if option_value is None:
         return limit
     if not (option_value.isascii() and option_value.isdigit() and len(option_value) < 10):
-        raise ConfigError(f"the broker URL's option {limit.option} is a number of bytes, not {option_value!r:.40}")
+        raise ConfigError(f"the broker URL's option {limit.option} must be a number of bytes, not {option_value!r:.40}")
     return limit._replace(bytes=int(option_value))
 
 
@@ -506,8 +511,8 @@ def check_for_debezium(row: OutboxRow) -> None:
     if row.deliver_at is not None or row.delay_s is not None:
         name = "delay" if row.deliver_at is None else "deliver_at"
         raise InvalidEvent(
-            f"{name}: Debezium publishes each event at its commit, so none can wait for its time; leave {name}= out, or add "
-            f"the event from a job when it is due"
+            f"{name}: Debezium publishes each event as soon as it is committed, so events cannot be delayed; leave {name}= "
+            "out, or add the event from a job when it is due"
         )
     if row.headers and row.headers[-1][0] == SUBJECT:
         raise InvalidEvent(

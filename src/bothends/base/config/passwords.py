@@ -71,20 +71,23 @@ def ask(name: str) -> str:
             failures.append(_raised(name, error))
 
     if sum(thread.name == _THREAD for thread in threading.enumerate()) >= _CALLS_MAX:
-        raise NoPassword(f"{PARAMETER}={name} has {_CALLS_MAX} calls that have not returned; give its requests a timeout")
+        raise NoPassword(
+            f"{PARAMETER}={name} has {_CALLS_MAX} calls that have not returned; add a timeout to the requests that the "
+            "function makes"
+        )
     thread = threading.Thread(target=call, name=_THREAD, daemon=True, **empty_context())
     thread.start()
     thread.join(ANSWER_S)
     if failures:
         raise failures[0]
     if not results:
-        raise NoPassword(f"{PARAMETER}={name} has not returned within {ANSWER_S:g} s; check the service that it asks")
+        raise NoPassword(f"{PARAMETER}={name} has not returned within {ANSWER_S:g} s; check the service that it queries")
     [result] = results
     if not isinstance(result, str):
         raise NoPassword(f"{PARAMETER}={name} returned a {type(result).__name__}; return the password itself, as a str")
     password = result.rstrip("\r\n")  # A password that was read from a file may end with a line break.
     if not password or not password.isprintable():
-        raise NoPassword(f"{PARAMETER}={name} returned a text that is empty or has control characters; return the password")
+        raise NoPassword(f"{PARAMETER}={name} returned a string that is empty or has control characters; return the password")
     return password
 
 
@@ -104,12 +107,12 @@ def imported(name: str) -> Callable[[], object]:
     except Exception as error:  # The module may call a server while it is imported.
         raise _raised(name, error) from None
     if not callable(function) or inspect.iscoroutinefunction(function):
-        raise ConfigError(f"{PARAMETER}={name} is no plain function; write `def {attribute}() -> str` in {module}")
+        raise ConfigError(f"{PARAMETER}={name} is not a plain function; write `def {attribute}() -> str` in {module}")
     return function
 
 
 def _raised(name: str, error: BaseException) -> NoPassword:
     error_text = " ".join(str(error).split())[:_TEXT_MAX]
     return NoPassword(
-        f"{PARAMETER}={name} raised {type(error).__name__} ({error_text}); check the function and the service that it asks"
+        f"{PARAMETER}={name} raised {type(error).__name__} ({error_text}); check the function and the service that it queries"
     )

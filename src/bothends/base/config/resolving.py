@@ -176,8 +176,8 @@ def _check_lost_prefix(toml: Mapping[str, Any], service: str) -> None:
         if meant and table.get("group_prefix"):
             right = f"[{service}]" if toml[""] == "bothends.toml" else f"[tool.bothends.{service}]"
             raise ConfigError(
-                f"{_heading(toml, name)} sets nothing, so its group_prefix does not count; call the table {right}, or "
-                "remove group_prefix from it if the consumers have run without one"
+                f"{_heading(toml, name)} matches no service, so its group_prefix would be ignored; rename the table to "
+                f"{right}, or remove group_prefix from it if the consumers have run without one"
             )
 
 
@@ -206,7 +206,7 @@ def unused_tables(services: Iterable[DeclaredServiceSettings]) -> list[str]:
 
 def _suggest_setting(name: str) -> str:
     close = difflib.get_close_matches(name.lower(), DECLARED, n=1)
-    return f"; is it {close[0]!r}?" if close else "; `bothends config` lists them"
+    return (f"; did you mean {close[0]!r}?") if close else ("; `bothends config` lists all settings")
 
 
 def unknown_variables(services: Sequence[DeclaredServiceSettings]) -> list[str]:
@@ -224,8 +224,8 @@ def app_name(given: str | None = None) -> str:
     name = given or os.environ.get("BOTHENDS_APP", "").strip() or read_toml().get("app")
     if not isinstance(name, str) or not name:
         raise ConfigError(
-            "no application is named: give APP (module or module:name), set BOTHENDS_APP, or write "
-            '[tool.bothends] app = "module" in pyproject.toml'
+            "no application was specified: give APP (module or module:name), set BOTHENDS_APP, or write [tool.bothends] app = "
+            '"module" in pyproject.toml'
         )
     return name
 
@@ -251,15 +251,16 @@ def need_source(settings: Settings, in_code: str | None = None) -> Source:
     is_set_by_flag = source != "message" and settings.origins.get("relay_source") == flag
     if is_set_by_flag and relay_source(settings.service, in_code) == "message":
         raise ConfigError(
-            f"service {settings.service}: {flag} is {source}, but relay_source is message: its producers write events to "
-            f"no table, so this relay would find none. Leave {flag} out, or first change the setting for the producers"
+            f"service {settings.service}: {flag} is {source}, but relay_source is message: the producers do not store events "
+            f"in a table, so this relay would not find any. Leave {flag} out, or first change the setting for the producers"
         )
     if need_database(settings).startswith("postgresql://"):
         return source
     if source in ("wal", "message"):
         raise ConfigError(
             f"service {settings.service}: relay_source is {source} ({settings.origins.get('relay_source', 'default')}), but "
-            f"only PostgreSQL has a log that relays can read: set it to auto or poll, or database_url to postgresql://..."
+            "only PostgreSQL has a write-ahead log that relays can read: set relay_source to auto or poll, or database_url to "
+            "postgresql://..."
         )
     return "poll"
 

@@ -124,9 +124,9 @@ class Settings:
     database_url: str | None = _setting(
         str,
         None,
-        "The database, with the service's own tables and those of bothends: `postgresql://...` or `sqlite:///path`. "
-        "`postgres://` and `postgresql+driver://` are understood, and several hosts as libpq takes them: "
-        "`postgresql://a:5432,b:5432/name?target_session_attrs=read-write`.",
+        "The URL of the database that holds both your service's tables and the bothends tables: `postgresql://...` or "
+        "`sqlite:///path`. The schemes `postgres://` and `postgresql+driver://` are also accepted. You can list several hosts "
+        "in libpq's format: `postgresql://a:5432,b:5432/name?target_session_attrs=read-write`.",
         secret=True,
         high=4096,
         from_code="database",
@@ -135,107 +135,138 @@ class Settings:
     broker_url: str | None = _setting(
         str,
         None,
-        "The broker: `kafka://host:port[,host:port]`, `amqp://user:password@host:port`, `redis://host:port`, "
-        "`postgresql://user@host/name`, `sqs://`, `pubsub://`, `servicebus://`, `mqtt://host:port`, `embedded:///path`, "
-        "`memory://` or `memqueue://`. "
-        "Each broker's guide has its options. Kafka's query parameters are passed to the client: with "
-        "`kafka://host:9092?linger.ms=20`, a busy relay waits up to 20 ms for fuller batches (default: 5 ms; a relay with "
-        "few events does not wait).",
+        "The URL of the message broker: `kafka://host:port[,host:port]`, `amqp://user:password@host:port`, "
+        "`redis://host:port`, `postgresql://user@host/name`, `sqs://`, `pubsub://`, `servicebus://`, `mqtt://host:port`, "
+        "`embedded:///path`, `memory://` or `memqueue://`. Each broker's reference page lists its URL options. The query "
+        "parameters of a Kafka URL are passed to the Kafka client. For example, with `kafka://host:9092?linger.ms=20`, a busy "
+        "relay waits up to 20 ms to fill a batch, instead of the default 5 ms. A relay that has few events to publish does "
+        "not wait.",
         secret=True,
         high=4096,
         from_code="broker",
         verbatim=True,
     )
     registry_url: str | None = _setting(
-        str, None, "The schema registry, for events with `codec=`: `https://user:password@host:port`.", secret=True, high=4096
+        str,
+        None,
+        "The URL of the [schema registry](schema-registry.md), such as `https://user:password@host:port`. It is needed only "
+        "for events that are declared with `codec=` (Avro, Protobuf or JSON Schema).",
+        secret=True,
+        high=4096,
     )
     group_prefix: str = _setting(
         str,
         "",
-        "Put before the names of consumer groups and their inboxes, so that two environments, each with a "
-        "database of its own, can share a broker. Workers do not start if the database knows the consumer under another "
-        'prefix: set the old prefix again, or give the consumer its old full name, `aliases=["eu-orders.billing"]`, to '
-        "keep its position and inbox.",
+        "A prefix for the names of consumer groups and their inboxes. It lets two environments, each with its own database, "
+        "share one broker. If a consumer has already run on this database with a different prefix, workers refuse to start. "
+        "In that case, either restore the old prefix, or add the consumer's old full name as an alias, such as "
+        '`aliases=["eu-orders.billing"]`, so that the consumer keeps its offsets and its inbox.',
         high=20,
         verbatim=True,
     )
     partitions: int = _setting(
-        int, 8, "Number of partitions of topics that `topics create` and `--create-topics` create.", low=1, high=10_000
+        int,
+        8,
+        "The number of partitions for each new topic that `bothends topics create` or the `--create-topics` option creates.",
+        low=1,
+        high=10_000,
     )
-    create_topics: bool = _setting(bool, False, "Create missing topics at start (for development).")
+    create_topics: bool = _setting(
+        bool, False, "Whether relays and workers create missing topics when they start. This setting is meant for development."
+    )
     stop_timeout_s: float = _seconds(
         20.0,
-        "How long running handlers may take at a stop. The others are then rolled back, and the process ends within 3 s.",
+        "How long running handlers get to finish when a process is asked to stop. Handlers that are still running after this "
+        "time are rolled back, and the process exits within another 3 seconds.",
         low=0,
         high=86_400,
     )
     parked_max: int = _setting(
         int,
         100_000,
-        "How many messages of a consumer may be parked (stored while their key waits for a retry). At this "
-        "limit the consumer pauses its partitions; it goes on by itself when a tenth of the limit is free. Messages that wait "
-        "for a [limit](../how-to/rate-limits.md) do not count; ten times as many of them may wait.",
+        "The maximum number of parked messages for each consumer. A message is parked (stored in the database) while it, or "
+        "an earlier message with the same key, waits for a retry. When a consumer reaches this maximum, it stops reading from "
+        "the broker, and it resumes automatically when the number has dropped by a tenth. Messages that wait for a [rate "
+        "limit](../how-to/rate-limits.md) are counted separately, and their maximum is ten times as high.",
         low=1,
         high=100_000_000,
     )
-    parked_max_mb: int = _setting(int, 1000, "The same limit for their total size.", unit="megabytes", low=1, high=10_000_000)
+    parked_max_mb: int = _setting(
+        int,
+        1000,
+        "The maximum total size of each consumer's parked messages, which are the messages stored in the database to be "
+        "retried later. When a consumer reaches this size, it stops reading from the broker until the size has dropped by a "
+        "tenth.",
+        unit="megabytes",
+        low=1,
+        high=10_000_000,
+    )
     connections: int | None = _setting(
         int,
         None,
-        "Most connections that the handlers of one process use at once. Unset: they share 8, and get more for a consumer's "
-        "`concurrency` or if one would starve, as far as the role's limit leaves room.",
+        "The maximum number of database connections that the handlers of one process use at the same time. If this setting is "
+        "not set, the handlers share 8 connections. More are then opened for a consumer that sets `concurrency`, or for a "
+        "consumer that would otherwise get no connection, as far as the database role's connection limit allows.",
         low=1,
         high=10_000,
     )
     spares: int = _setting(
         int,
         0,
-        "Number of standby processes: each has imported the application, and replaces one that dies at once, also on a "
-        "busy machine. Each takes about 60 MB of memory.",
+        "The number of standby processes to keep running. A standby process has already imported your application, so it can "
+        "immediately replace a process that dies, even on a busy machine. Each standby process uses about 60 MB of memory.",
         low=0,
         high=8,
     )
     replace_after_runs: int = _setting(
         int,
         0,
-        "A worker process is [replaced](../how-to/deployment.md#replace-worker-processes) after about this many runs of "
-        "handlers or tasks, and finishes those that have begun; 0: never.",
+        "The approximate number of handler or task calls after which a worker process is [replaced with a new "
+        "process](processes.md). The old process finishes the calls that it has started. With 0, the number of calls never "
+        "causes a replacement.",
         low=0,
         high=1_000_000_000,
     )
     replace_at_mb: int = _setting(
-        int, 0, "The same, when its resident memory has reached this size; 0: never.", unit="megabytes", low=0, high=10_000_000
+        int,
+        0,
+        "The resident memory size at which a worker process is [replaced with a new process](processes.md). The old process "
+        "finishes the handler calls that it has started. With 0, memory use never causes a replacement.",
+        unit="megabytes",
+        low=0,
+        high=10_000_000,
     )
     lease_s: float = _seconds(
         4.0,
-        "How long a process that no longer responds keeps its share of the keys, before others take it over.",
+        "How long a relay or worker process can be unresponsive before other processes take over its share of the work.",
         low=1,
         high=60,
     )
     transaction_s: float = _seconds(
         0.05,
-        "How long a transaction with several messages of a consumer may take. A worker measures its handlers "
-        "and gives a transaction as many messages as fit, at most `batch_max`; a message that takes longer has a "
-        "transaction of its own. Shorter: locks are held for less time. Longer: fewer commits. On PostgreSQL, a saga's "
-        "own transactions get at least 0.2 seconds.",
+        "The target duration of a transaction in which a worker handles several messages. The worker measures how long your "
+        "handlers take, and puts as many messages into one transaction as fit into this time, up to the consumer's "
+        "`batch_max`. A message that takes longer gets its own transaction. A lower value holds locks for less time, and a "
+        "higher value needs fewer commits. On PostgreSQL, sagas use at least 0.2 seconds.",
         low=0.001,
         high=60,
     )
     member: int | None = _setting(
         int,
         None,
-        "Number of this worker process among those on its host, from 0. Kafka recognises a restarted process "
-        "by it (static membership). Unset: the lowest free number.",
+        "The number that identifies a worker process among the workers on its host, counted from 0. Kafka uses the number to "
+        "recognise a restarted process (static membership). If this setting is not set, a process takes the number of a "
+        "worker that has just died, or else the lowest free number.",
         low=0,
         high=9999,
     )
     relay_source: str = _setting(
         str,
         "auto",
-        "From where relays read events. `poll`: from the outbox table. `wal`: from PostgreSQL's write-ahead "
-        "log, which has each new row of that table. `message`: `add` writes events into the log alone, and no table "
-        "stores them; all processes that add events must have the same setting. `auto`: `wal` if the server allows it, "
-        "else `poll`.",
+        "Where relays read new events from. With `poll`, relays query the outbox table. With `wal`, relays read the new "
+        "outbox rows from PostgreSQL's write-ahead log (WAL). With `message`, `outbox.add` writes events only to the WAL and "
+        "not to a table; every process that adds events must then use this value too. With `auto`, relays use `wal` if the "
+        "server allows it, and `poll` otherwise.",
         choices=("auto", "poll", "wal", "message"),
         from_code="relay_source",
         flag="--source",
@@ -243,39 +274,57 @@ class Settings:
     wal_budget_mb: int = _setting(
         int,
         1024,
-        "How much of the write-ahead log a relay's slot may hold back before the relay lets go of it.",
+        "The maximum amount of PostgreSQL's write-ahead log (WAL) that a relay's replication slot may retain. Above this "
+        "amount, the relay drops the slot and polls the outbox table instead. With `relay_source` set to `message`, the slot "
+        "is never dropped; once half of this amount is used, events that cannot be published are moved into the outbox table.",
         unit="megabytes",
         low=16,
         high=1_000_000,
     )
     relay_batch_max: int = _setting(
-        int, 2000, "Largest number of events that the relay takes from the outbox at once.", low=1, high=10_000
+        int, 2000, "The maximum number of events that a relay reads from the outbox in one batch.", low=1, high=10_000
     )
     poll_busy_s: float = _seconds(
-        0.003, "How long the relay waits between two reads of the outbox while events come.", low=0.001, high=10
+        0.003,
+        "The shortest interval at which a relay polls the outbox table for new events while events keep arriving.",
+        low=0.001,
+        high=10,
     )
-    poll_idle_s: float = _seconds(0.05, "The same, after a second without events.", low=0.001, high=60)
+    poll_idle_s: float = _seconds(
+        0.05,
+        "The interval at which an idle relay polls the outbox table. After one second without new events, the relay gradually "
+        "slows down to this interval.",
+        low=0.001,
+        high=60,
+    )
     purge_interval_s: float = _seconds(
         60.0,
-        "How often a worker removes rows that are older than their retention; 0: only `bothends purge` does.",
+        "How often a worker deletes rows from the bothends tables whose retention period has passed, such as old inbox rows. "
+        "With 0, rows are deleted only when you run `bothends purge`.",
         low=0,
         high=86_400,
     )
     purge_grace_s: float = _seconds(
         300.0,
-        "How long after its start a worker waits before it purges. Messages that the broker delivers again "
-        "after a pause are compared with the inbox first.",
+        "How long a worker waits after starting before it deletes old rows. The delay lets the worker check messages that the "
+        "broker redelivers after downtime against the inbox, before the matching inbox rows are deleted.",
         low=0,
         high=86_400,
     )
     history_keep_days: int = _setting(
-        int, 90, "How long closed dead letters, settled effects and audit rows are kept.", unit="days", low=1, high=36_500
+        int,
+        90,
+        "How long the database retains resolved dead letters, the records of finished external calls (`ctx.once`), and audit "
+        "log entries.",
+        unit="days",
+        low=1,
+        high=36_500,
     )
     given_id_keep_days: int = _setting(
         int,
         7,
-        "How long an id that the caller gave (`add(id=...)`) is remembered: adding it again within this time "
-        "raises `DuplicateEventId`, whether its event was published or not.",
+        "How long the outbox remembers an event id that you passed to `outbox.add(id=...)`. Adding an event with the same id "
+        "within this time raises `DuplicateEventId`, whether or not the first event has been published.",
         unit="days",
         low=1,
         high=36_500,
@@ -283,63 +332,78 @@ class Settings:
     web_tokens: str | None = _setting(
         str,
         None,
-        "Who may use the dashboard and its API: `NAME:operator:SECRET` or "
-        "`NAME:viewer:SECRET`, separated by commas or line breaks. Only the first service's value is used.",
+        "The access tokens for the dashboard and its API, separated by commas or line breaks. Each token has the form "
+        "`NAME:operator:SECRET`, or `NAME:viewer:SECRET` for read-only access. If an application has several services, only "
+        "the first service's value is used.",
         secret=True,
         high=4096,
     )
     alert_webhook_url: str | None = _setting(
-        str, None, "The address to which `bothends metrics --port` posts alerts.", secret=True, high=4096
+        str, None, "The webhook URL to which `bothends metrics --port` posts alerts.", secret=True, high=4096
     )
     alert_after_s: float = _seconds(
         60.0,
-        "How long a problem must last before its alert begins, and be gone before it ends. Dead letters alert at once.",
+        "How long a problem must last before `bothends metrics --port` fires an alert, and how long the problem must be gone "
+        "before the alert is resolved. Alerts for dead letters and missing events fire immediately.",
         low=0,
         high=86_400,
     )
     alert_dead_age_s: float = _seconds(
-        3600.0, "The age at which an open dead letter raises a second alert.", low=0, high=604_800
+        3600.0, "The age at which an unresolved dead letter triggers a second alert, as a reminder.", low=0, high=604_800
     )
     alert_drain_s: float = _seconds(
-        900.0, "How long a backlog may take to clear before it raises an alert.", low=1, high=604_800
+        900.0,
+        "The longest acceptable time for clearing a backlog of events. An alert fires if a backlog would take longer to clear "
+        "at the current rate, or is not shrinking.",
+        low=1,
+        high=604_800,
     )
     runtime_dir: str | None = _setting(
         str,
         None,
-        "Directory of lock files and wake-up sockets. Unset: `$XDG_RUNTIME_DIR/bothends`, else `/tmp/bothends-<uid>`.",
+        "The directory for lock files, and for the sockets through which processes on one host wake up a relay. If this "
+        "setting is not set, bothends uses `$XDG_RUNTIME_DIR/bothends`, or `/tmp/bothends-<uid>` if that variable is not set "
+        "either.",
         high=80,
     )
     metrics_port: int | None = _setting(
         int,
         None,
-        "The port on which `relay`, `work` and `run` serve `/metrics`, `/livez` and `/readyz`; 0: any free one. "
-        "Unset: no port, and nothing is counted for it.",
+        "The port on which `bothends relay`, `bothends work` and `bothends run` serve `/metrics`, `/livez` and `/readyz`. "
+        "With 0, any free port is used. If this setting is not set, these commands open no port and collect no Prometheus "
+        "metrics.",
         low=0,
         high=65535,
     )
     metrics_host: str = _setting(
         str,
         "127.0.0.1",
-        "Where `metrics_port` and `bothends metrics` listen. In a container, use `0.0.0.0`. The port has no login.",
+        "The address on which the metrics server listens, both for `metrics_port` and for `bothends metrics`. In a container, "
+        "use `0.0.0.0`. The metrics server has no authentication.",
         high=255,
     )
     stuck_s: float = _seconds(
         60.0,
-        "How long a loop may be stuck, while database and broker answer, before `/livez` fails. For `/readyz` "
-        "they are asked six times in this period.",
+        "How long the main loop of a relay or worker may make no progress before the liveness probe `/livez` fails. Time "
+        "during which the database or the broker is not responding does not count. The process checks both servers six times "
+        "within this period, and the readiness probe `/readyz` reports the result.",
         low=1,
         high=3600,
     )
     log_format: str = _setting(
         str,
         "auto",
-        "Log lines: `json`, `text` (key=value), or `auto`: text on a terminal, else json.",
+        "The format of log lines: `json`, or `text` for key=value pairs. With `auto`, the format is `text` on a terminal and "
+        "`json` otherwise.",
         choices=("auto", "json", "text"),
     )
-    log_level: str = _setting(str, "info", "The lowest level that is logged.", choices=("debug", "info", "warning", "error"))
+    log_level: str = _setting(
+        str, "info", "The lowest severity of messages that are logged.", choices=("debug", "info", "warning", "error")
+    )
     log_counts_s: float = _seconds(
         60.0,
-        "How often a process logs its counts (processed, duplicates, published ...); 0: only at its end.",
+        "How often a process logs its counters, such as the numbers of processed, duplicate and published messages. With 0, "
+        "the counters are logged only when the process exits.",
         low=0,
         high=86_400,
     )
@@ -357,45 +421,78 @@ def _declared() -> dict[str, SettingDeclaration]:
 DECLARED: dict[str, SettingDeclaration] = _declared()
 
 
+_INTRODUCTION = f"""\
+# Settings
+
+<!-- made by `python -m bothends.base.config.settings`; a test compares -->
+
+This page lists the settings that you can change without changing your code, and explains where to set them. To see the value
+of each setting and where the value came from, run `bothends config`. The command masks secrets.
+
+## Where to set a value
+
+bothends looks for each setting in the following places, and uses the first value that it finds. The examples show the
+setting `database_url` for a service named `orders`.
+
+1. A command-line option, such as `--database`.
+2. The environment variable for one service, such as `BOTHENDS_ORDERS_DATABASE_URL`. Write the service's name in upper case,
+   with `_` in place of `-`.
+3. The environment variable for all services, such as `BOTHENDS_DATABASE_URL`.
+4. An argument in your code, such as `Service("orders", database=...)`. Only `database_url`, `broker_url` and `relay_source`
+   have such an argument.
+5. The table for one service in `pyproject.toml`, such as `[tool.bothends.orders]`.
+6. The table for all services in `pyproject.toml`, which is `[tool.bothends]`.
+
+You can use a file named `bothends.toml` instead of `pyproject.toml`. In `bothends.toml`, put the settings for all services at
+the top level, and the settings for one service in a table such as `[orders]`. Both files are read from the working directory.
+If `bothends.toml` contains any settings, `pyproject.toml` is not read.
+
+To read an environment variable's value from a file, append `_FILE` to the variable's name:
+`BOTHENDS_DATABASE_URL_FILE=/run/secrets/url`.
+
+The database and broker URLs are read when they are first needed, and never when your application is imported.
+
+## How to write values
+
+Files that contain settings must be encoded as UTF-8, with or without a byte order mark. White space around a setting's value
+is removed, except for `group_prefix`. Settings with a fixed list of choices, such as `log_level`, are case-insensitive.
+
+Settings that are measured in seconds or days, and command-line options that take a duration, accept a number followed by a
+unit: `ms`, `s`, `m` or `min`, `h` or `d`. Examples are {EXAMPLES}. If you give a setting a number without a unit, the
+unit in the table below applies. The options `--outage`, `--within` and `--until` have no default unit, so a duration for these
+options must include one.
+
+## Misnamed TOML tables
+
+If a TOML table's name matches none of your services, `bothends relay`, `work`, `run`, `config` and `doctor` only warn about
+the table, because it may belong to another application.
+
+A misnamed TOML table is an error if it is clearly meant for one of your services, and the service would lose its
+`group_prefix` because of the mistake. Examples are `[Orders]` for the service `orders`, and `[tool.bothends]` in
+`bothends.toml`.
+
+## All settings
+
+| Setting | Variable | Accepts | Default | Meaning |
+| --- | --- | --- | --- | --- |
+"""
+_OTHER_VARIABLES = """
+## Other environment variables
+
+`BOTHENDS_APP` names the module that declares your services. You can instead set `app` under `[tool.bothends]` in
+`pyproject.toml`. `NO_COLOR` turns off coloured output. Neither variable has a per-service form, because both are read before
+any service is loaded.
+"""
+
+
 def reference() -> str:
     """Makes the text of docs/reference/settings.md from the table."""
-    lines = [
-        "# Settings",
-        "",
-        "<!-- made by `python -m bothends.base.config.settings`; a test compares -->",
-        "",
-        "The first of these that is set wins: the command's flag, the variable of the service "
-        "(`BOTHENDS_<SERVICE>_X`, upper case, `_` for `-`), the general variable (`BOTHENDS_X`), the argument in code "
-        "(`Service(...)`), `[tool.bothends.<service>]`, then `[tool.bothends]` in `pyproject.toml`; a `bothends.toml` "
-        "has the same tables without `tool.bothends` and wins over `pyproject.toml`. Each variable can also be given "
-        "by file: `BOTHENDS_DATABASE_URL_FILE=/run/secrets/url`. `bothends config` shows each value and where it came "
-        "from, secrets masked. URLs are read at the first I/O, never at import.",
-        "",
-        "Files are UTF-8, with or without a byte order mark. White space around a value is dropped, except around "
-        "`group_prefix`. Choices such as `log_level` may be written in any case.",
-        "",
-        "A table that matches no service may be another application's, so `relay`, `work` and `run` only warn of it, as do "
-        "`config` and `doctor`. It is refused if a service would lose its `group_prefix` by it: `[Orders]` for the service "
-        "`orders`, or `[tool.bothends]` in `bothends.toml`.",
-        "",
-        f"A duration is a number with `ms`, `s`, `m` or `min`, `h` or `d`: {EXAMPLES}. Each setting of seconds or days takes "
-        "one, as do the commands' options. A number alone counts in the unit of the setting; `--outage`, `--within` and "
-        "`--until` have none.",
-        "",
-        "| Setting | Variable | Accepts | Default | Meaning |",
-        "| --- | --- | --- | --- | --- |",
-    ]
+    rows = []
     for setting in DECLARED.values():
         default = "none" if setting.default is None else f"`{setting.default}`" if setting.default != "" else "empty"
         variable = f"BOTHENDS_{setting.name.upper()}"
-        lines.append(f"| `{setting.name}` | `{variable}` | {setting.wants()} | {default} | {setting.doc} |")
-    lines += [
-        "",
-        "Two more are read before any service is known: `BOTHENDS_APP` (or `[tool.bothends] app`), the "
-        "module that declares the services, and `NO_COLOR`, which turns colours off.",
-        "",
-    ]
-    return "\n".join(lines)
+        rows.append(f"| `{setting.name}` | `{variable}` | {setting.wants()} | {default} | {setting.doc} |\n")
+    return _INTRODUCTION + "".join(rows) + _OTHER_VARIABLES
 
 
 if __name__ == "__main__":

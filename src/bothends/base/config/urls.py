@@ -141,8 +141,8 @@ def _file(rest: str, what: str) -> str:
         return rest.rstrip()
     if os.path.exists(path.rstrip()):
         raise ConfigError(
-            f"{what} ends with white space, and both {path!r} and {path.rstrip()!r} exist; see which has your data, give it "
-            f"the name {path.rstrip()!r}, and move the other away"
+            f"{what} ends with white space, and both {path!r} and {path.rstrip()!r} exist; find out which file has your data, "
+            f"name it {path.rstrip()!r}, and move the other file elsewhere"
         )
     return rest
 

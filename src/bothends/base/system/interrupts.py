@@ -27,7 +27,7 @@ class Interrupted(BaseException):
     it."""
 
     def __str__(self) -> str:
-        return "the handler has run longer than timeout_s, or the worker's stop_timeout_s is over"
+        return "the handler has run longer than timeout_s, or the worker's stop_timeout_s has expired"
 
 
 def _find_request_function() -> Callable[[int, type[BaseException]], int] | None:

@@ -17,7 +17,7 @@ MEMBERS_MAX = 256
 KEEP_S = 1.0
 EXPECTED_S = 8.0
 """How long a group may still wait for a member that died: Kafka's smallest session timeout (6 s) and some time more."""
-_ANOTHER = "set BOTHENDS_RUNTIME_DIR to a directory that this user may write, whoever owns it"
+_ANOTHER = "set BOTHENDS_RUNTIME_DIR to a directory that this user can write to (it may have any owner)"
 
 
 def directory(given: str | None = None) -> Path:
@@ -37,7 +37,7 @@ def directory(given: str | None = None) -> Path:
     except OSError as error:
         raise ConfigError(f"the runtime directory {path} cannot be used ({error}); {_ANOTHER}") from error
     if not given and (not stat.S_ISDIR(status.st_mode) or status.st_uid != os.getuid() or status.st_mode & 0o022):
-        raise ConfigError(f"{path} is not a directory of this user alone; remove it, or {_ANOTHER}")
+        raise ConfigError(f"{path} is not a directory that only this user owns and can write to; remove it, or {_ANOTHER}")
     if not os.access(path, os.R_OK | os.W_OK | os.X_OK):
         raise ConfigError(
             f"user {os.getuid()} may not read and write the runtime directory {path}, which belongs to user {status.st_uid}; "
@@ -69,7 +69,9 @@ class GroupMemberNumberLock:
                 self.keep()
                 return
         names = ", ".join(self._groups)
-        raise ConfigError(f"{MEMBERS_MAX} members of {names} run on this host; give --member N to further ones")
+        raise ConfigError(
+            f"{MEMBERS_MAX} members of {names} are already running on this host; start further workers with --member N"
+        )
 
     def keep(self) -> None:
         """Updates the time of the lock files, which shows that this process is alive."""

@@ -101,7 +101,10 @@ class _ReplyPoller:
     def waiting(self, request: RequestReplyCall) -> Iterator[None]:
         with self._lock:
             if len(self._requests) >= IN_FLIGHT_MAX:
-                raise ConfigError(f"{IN_FLIGHT_MAX} requests wait in this process, and this one was not sent; ask less at once")
+                raise ConfigError(
+                    f"{IN_FLIGHT_MAX} requests are already waiting in this process, so this request was not sent; make fewer "
+                    "concurrent requests"
+                )
             if not self._running:
                 threading.Thread(target=self._run, name="bothends-ask", daemon=True, **empty_context()).start()
             self._requests[request], self._running = None, True
@@ -115,9 +118,9 @@ class _ReplyPoller:
     def answer(self, request: RequestReplyCall) -> Any:
         if request.ended.done():
             return request.answer(request.ended.result())
-        locked = "" if self._store.dialect.many_writers else ": on SQLite, commit your own transaction before you ask"
+        locked = "" if self._store.dialect.many_writers else (": on SQLite, commit your own transaction before you call ask")
         try:
-            return request.answer(None, f" ({self._database_problem or 'the database does not answer'}{locked})")
+            return request.answer(None, f" ({self._database_problem or 'the database is not responding'}{locked})")
         except ReplyTimeout as timeout:
             request.note_outage(self._store, timeout)
             raise

@@ -34,7 +34,7 @@ def reply_row(
     if the reply address does not match the patterns in ``allowed``, or is not a reply topic or queue."""
     topic = asked[requests.REPLY_TO].decode(errors="replace")
     if not any(fnmatchcase(topic, pattern) for pattern in allowed):
-        advice = "if this caller may get answers, add its address to the consumer's reply_to="
+        advice = "if this caller may receive replies, add its address to the consumer's reply_to="
         _log.warning("reply_undeliverable", request=id, to=topic[:_AMQP_NAME_MAX], do=advice)
         return None
     request_id = asked.get(requests.REQUEST_ID) or asked.get("ce_id") or id.encode()
@@ -44,7 +44,7 @@ def reply_row(
         topic = requests.TO_QUEUES
         headers.append((requests.REPLY_QUEUE, queue.encode()))
     elif not requests.is_reply_topic(topic):
-        advice = "let the caller name a topic or queue that ends with '.replies'"
+        advice = "the caller must name a topic or queue that ends with '.replies'"
         _log.warning("reply_undeliverable", request=id, to=topic[:_AMQP_NAME_MAX], do=advice)
         return None
     return OutboxRow(

@@ -102,7 +102,7 @@ class RequestReplyCall:
         if not 0 < timeout_s <= _TIMEOUT_MAX_S:
             raise ConfigError(f"timeout_s={timeout_s!r} is out of range; give seconds above 0, at most {_TIMEOUT_MAX_S}")
         if not describe(type(command)).command:
-            raise ConfigError(f"{type(command).__qualname__} is an event, which many may read; declare it with @command")
+            raise ConfigError(f"{type(command).__qualname__} is an event, not a command; declare it with @command")
         if id is not None:
             check_text("id", id, _ID_BYTES_MAX)
             if len(id.encode()) > _ID_BYTES_MAX:
@@ -122,15 +122,19 @@ class RequestReplyCall:
             self._check_handler(run.begun, run.waiting(), has_id=id is not None)
         if (blocks := BLOCKS.get()) is not None and blocks(self._row.type, reply_to):
             raise EffectNotAllowed(
-                f"ask within ctx.reading() holds the only connection of this process's handlers, which {self._row.type} or its "
-                f"reply needs; no request was sent: leave the block before you ask"
+                "ask was called inside ctx.reading(), which holds the only handler connection of this process, but "
+                f"{self._row.type} or its reply needs that connection; no request was sent: leave the block before you call "
+                "ask"
             )
         self._run = asking if (asking := ASKING.get()) is not None and not asking.is_over() else None
         if self._run is not None:
             # Record the name before checking the run, so that a timeout of the run either sees this request or prevents it.
             self._run.names.append(ASK + self.id)
             if not self._run.is_current():
-                raise StoreUnavailable("this run was given up, as after its timeout or at a stop, and may send no request")
+                raise StoreUnavailable(
+                    "this handler call was abandoned, for example after a timeout or at shutdown, and can no longer send "
+                    "requests"
+                )
         self.ended: Future[EncodedReply | None] = Future()
         """Resolves to the reply, or to None at the deadline."""
         self.ended.set_running_or_notify_cancel()
@@ -138,17 +142,17 @@ class RequestReplyCall:
     def _check_handler(self, begun: bool, waiting: list[str], *, has_id: bool) -> None:
         if begun:
             raise EffectNotAllowed(
-                "ask would keep the handler's transaction open while it waits; register the handler with effects=True and ask "
-                "before ctx.begin(), or send the command with ctx.emit and handle what follows as an event"
+                "ask would keep the handler's transaction open while it waits; register the handler with effects=True and "
+                "call ask before ctx.begin(), or send the command with ctx.emit and handle the outcome as an event"
             )
         if not has_id:
             raise EffectNotAllowed(
-                "a handler may run again, and would then send a second request; give ask an id= that is made from the event"
+                "a handler may run again, and would then send a second request; pass ask an id= that is derived from the event"
             )
         if self._row.type in waiting:
             raise EffectNotAllowed(
                 f"the consumer of {self._row.type} is itself waiting for this handler, so it may have no free thread; move "
-                f"that command to a consumer of its own"
+                "that command to a separate consumer"
             )
         self._headers.append((WAITING, json.dumps(waiting).encode()))
 
@@ -219,7 +223,7 @@ class RequestReplyCall:
         expected = self._expected
         if reply is None:
             raise ReplyTimeout(
-                f"{named} has no reply after {self.timeout_s:g} s, and may have been carried out{trouble}; ask again with "
+                f"{named} has no reply after {self.timeout_s:g} s, but may have been carried out{trouble}; ask again with "
                 f"id={self.id!r}, or see `bothends requests show {argument(self.id)}`",
                 self.id,
             )
@@ -235,5 +239,5 @@ class RequestReplyCall:
         version = reply.version if reply.type else None
         answer = event_of(Message(self.id, self.source, expected.type, body=reply.body, version=version), expected, answer=True)
         if answer is DROPPED:
-            raise Undecodable(f"an upcaster has dropped the answer to {named}; let it return one", reason="schema")
+            raise Undecodable(f"an upcaster dropped the reply to {named}; the upcaster must return a value", reason="schema")
         return answer

@@ -17,8 +17,9 @@ KEY_BYTES_MAX = 1_000
 
 @dataclass(frozen=True)
 class StepFailed:
-    """Tells a saga that ``command`` has no answer, and is given up. ``step`` is its class. ``reason`` and ``error`` are those
-    of the receiver's dead letter. If that is redriven and succeeds, the step is undone."""
+    """The message that a saga receives when a step's ``command`` has failed without a reply. ``step`` is the command's class.
+    ``reason`` and ``error`` come from the receiver's dead letter. If that dead letter is later redriven and succeeds, the step
+    is compensated."""
 
     step: type[Any]
     command: Any
@@ -28,8 +29,9 @@ class StepFailed:
 
 @dataclass(frozen=True)
 class TimedOut:
-    """Tells a saga that the time of ``within=`` is over. ``step`` is the class of ``command``, which is given up, and undone if
-    it still succeeds. After ``expect`` it is the first class given there, and ``command`` is None."""
+    """The message that a saga receives when a ``within=`` deadline has passed. ``step`` is the class of ``command``. The saga
+    stops waiting for the command, and compensates it if it succeeds later. For a deadline set with ``expect``, ``step`` is the
+    first class passed to ``expect``, and ``command`` is None."""
 
     step: type[Any]
     command: Any = None
@@ -37,7 +39,8 @@ class TimedOut:
 
 @dataclass(frozen=True)
 class AbortRequested:
-    """Tells a saga that an operator has run ``bothends sagas abort``, with this ``reason``."""
+    """The message that a saga receives when an operator runs ``bothends sagas abort``. ``reason`` is the reason that the
+    operator gave."""
 
     reason: str = ""
 
@@ -97,8 +100,8 @@ class SagaDefinition:
             if event.topic is None:
                 name = event.cls.__qualname__
                 raise ConfigError(
-                    f"saga {self.name}: {name} has no topic, and answers no step; give it @event(topic=...), or name it in "
-                    f"saga.step(TheCommand, done=..., refused=...)"
+                    f"saga {self.name}: {name} has no topic, and is not the reply to any step; give it @event(topic=...), or "
+                    "name it in saga.step(TheCommand, done=..., refused=...)"
                 )
             topics[event.topic] = True
         return (*topics, self.replies)
@@ -114,7 +117,7 @@ class SagaDefinition:
         bool, since a forgotten ``return`` would drop every event."""
         result = True if self.accepts is None else self.accepts(event)
         if not isinstance(result, bool):
-            raise ConfigError(f"saga {self.name}: accepts= has returned a {type(result).__qualname__}; return True or False")
+            raise ConfigError(f"saga {self.name}: accepts= returned a {type(result).__qualname__}; return True or False")
         return result
 
     def key_of(self, event: object) -> str:
@@ -131,18 +134,20 @@ class SagaDefinition:
     def handler_of(self, cls: type[Any]) -> Callable[[Any, Any], object]:
         if cls not in self.handlers:
             name = cls.__qualname__
-            raise ConfigError(f"saga {self.name} can get {name}, and has no handler for it; add one with @saga.on({name})")
+            raise ConfigError(f"saga {self.name} can receive {name}, but has no handler for it; add one with @saga.on({name})")
         return self.handlers[cls]
 
     def step_of(self, command: str) -> SagaStepDeclaration:
         if command not in self.steps:
             raise ConfigError(
-                f"saga {self.name} does not know which answers to {command} say that it was carried out; declare them with "
-                f"saga.step(TheCommand, done=..., refused=...)"
+                f"saga {self.name} does not declare which replies to {command} mean that it succeeded; declare them with "
+                "saga.step(TheCommand, done=..., refused=...)"
             )
         return self.steps[command]
 
     def event_of(self, type: str) -> EventType:
         if type not in self.messages:
-            raise ConfigError(f"saga {self.name} has no handler for {type} any more, which this instance needs; put it back")
+            raise ConfigError(
+                f"saga {self.name} no longer has a handler for {type}, but this instance needs it; restore the handler"
+            )
         return self.messages[type]

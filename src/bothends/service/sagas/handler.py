@@ -154,13 +154,13 @@ def _match_answer(
         if request == message_id(row.id, step.name, "undo"):
             if step.status not in ("undoing", "undone"):
                 raise Transient(
-                    f"saga {saga.name}: {step.name} of {row.key!r} was undone before a restore, and the instance is "
-                    f"{row.record.instance.status} now; abort it, or put it right by hand"
+                    f"saga {saga.name}: {step.name} of {row.key!r} was compensated before a database restore, but the "
+                    f"instance is {row.record.instance.status} now; abort the instance, or repair it manually"
                 )
             return IncomingStepReplySignal(step, value, is_of_undo=True)
     raise Transient(
-        f"saga {saga.name} knows no command {request!r:.100}, so nothing will undo it; if its instance was purged or erased, "
-        f"discard this answer"
+        f"saga {saga.name} has no record of the command {request!r:.100}, so the command will not be compensated; if its "
+        "instance was purged or erased, discard this reply"
     )
 
 

@@ -110,11 +110,18 @@ def _take_event(saga: SagaDefinition, change: SagaStateChange, event: object) ->
                 if (early := unpack(packed, saga.event_of(packed.type))) is not DROPPED:
                     _take_event(saga, change, early)
             except Exception as error:
-                error.add_note(f"it is of {packed.type}, which came before this start; `bothends sagas abort` would drop that")
+                error.add_note(
+                    f"the error comes from {packed.type}, which arrived before this starting event; `bothends sagas abort` "
+                    "would drop that earlier event"
+                )
                 raise
     elif instance.stage == "unstarted":
         if len(instance.early) >= EARLY_MAX:
-            raise Permanent(f"{EARLY_MAX} events wait for this instance's start; redrive this one after it", reason="unstarted")
+            raise Permanent(
+                f"{EARLY_MAX} events are already waiting for this instance to start; redrive this event after the instance "
+                "has started",
+                reason="unstarted",
+            )
         change.update(early=(*instance.early, pack_value(event, declared)))
         change.note = "waits for the start"
     elif instance.stage != "running" and declared.cls in saga.starts:
@@ -171,8 +178,9 @@ def _check_not_refused(saga: SagaDefinition, name: str, command: str, answer: ob
     since it may be older than the success, unless it is a withdrawal."""
     if answer == WITHDRAWN or (command in saga.steps and type(answer) in saga.steps[command].refused):
         raise Permanent(
-            f"saga {saga.name}: {name} counts as carried out, and is refused now, as after a restore of its receiver or "
-            f"`sagas resolve --done`; compare the instance with the receiver's data, put right what differs, and discard this",
+            f"saga {saga.name}: {name} is recorded as done, but has now been refused, which can happen after a restore of the "
+            "receiver's database or after `sagas resolve --done`; compare the instance with the receiver's data, repair any "
+            "differences, and discard this reply",
             reason="contradicted",
         )
 
@@ -183,8 +191,8 @@ def _is_carried_out(saga: SagaDefinition, command: str, answer: object) -> bool:
     declared = saga.step_of(command)
     if type(answer) not in declared.done + declared.refused:
         raise ConfigError(
-            f"saga {saga.name}: {command} was answered with {type(answer).__qualname__}; add that to done= or refused= of its "
-            f"saga.step"
+            f"saga {saga.name}: {command} was answered with {type(answer).__qualname__}; add that class to done= or refused= "
+            "of its saga.step"
         )
     return type(answer) in declared.done
 
@@ -227,13 +235,16 @@ def _call_handler(
         PURE_CALL.reset(token)
         context._is_over = True
     if dropped:
-        raise NotAwaited(f"saga {saga.name}: the handler called {dropped[0]}, which has not run; write it without async")
+        raise NotAwaited(
+            f"saga {saga.name}: the handler called the async function {dropped[0]}, which never ran; write that function "
+            "without async"
+        )
     if result is not None:
         if inspect.iscoroutine(result):
             result.close()
         raise ConfigError(
-            f"saga {saga.name}: the handler of {type(message).__qualname__} has returned a {type(result).__qualname__}, which "
-            f"would be lost; return nothing, and use s.state, s.send and s.emit"
+            f"saga {saga.name}: the handler of {type(message).__qualname__} returned a {type(result).__qualname__}, which "
+            "would be lost; return nothing, and use s.state, s.send and s.emit"
         )
     change.handled.append(type(message))
     change.update(state=pack_state(context.state, saga.state, before))

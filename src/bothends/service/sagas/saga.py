@@ -28,9 +28,11 @@ def define(service: str, name: str, state: Any, key: Any, replies: str | None, a
     name = f"{service}.{name}"
     replies = f"{name}.replies" if replies is None else replies
     if not is_reply_topic(str(replies)):
-        raise ConfigError(f"saga {name}: {replies!r} cannot take its answers; give replies= a topic that ends with '.replies'")
+        raise ConfigError(
+            f"saga {name}: {replies!r} cannot be used for replies; give replies= a topic that ends with '.replies'"
+        )
     if not isinstance(key, str) and not callable(key):
-        raise ConfigError(f"saga {name}: key={key!r} finds no instance; give the name of an attribute, or a function")
+        raise ConfigError(f"saga {name}: key={key!r} cannot identify an instance; give the name of an attribute, or a function")
     if callable(key):
         _check_function(key, "event")
     if accepts is not None:
@@ -41,7 +43,9 @@ def define(service: str, name: str, state: Any, key: Any, replies: str | None, a
     try:
         first = state()
     except (TypeError, ValueError) as error:
-        raise ConfigError(f"saga {name}: an instance begins with {state.__qualname__}(); give each field a default") from error
+        raise ConfigError(
+            f"saga {name}: a new instance's state is created with {state.__qualname__}(); give each field a default"
+        ) from error
     pack_state(first, declared, None)
     return SagaDefinition(name, service, declared, key, replies, accepts)
 
@@ -52,10 +56,10 @@ Failed = FailureReply
 
 
 class Saga(Generic[S]):
-    """A process of several steps, which are undone if it aborts. Made by ``Service.saga``.
+    """A process of several steps that are compensated if the process aborts. Create a saga with ``Service.saga``.
 
-    Its handlers are functions ``(message, s)``, where ``s`` is a ``SagaContext``. They must be pure: no database, outside call,
-    clock or random value. All methods raise ConfigError for a wrong declaration.
+    A saga's handlers are functions ``(message, s)``, where ``s`` is a ``SagaContext``. The handlers must be pure: they must not
+    use the database, external calls, the clock or random values. All methods raise ConfigError for an invalid declaration.
     """
 
     def __init__(self, definition: SagaDefinition, register: Callable[[Handler], None]) -> None:
@@ -70,71 +74,76 @@ class Saga(Generic[S]):
     def step(
         self, command: type[Any], *, done: type[Any] | Sequence[type[Any]] = (), refused: type[Any] | Sequence[type[Any]] = ()
     ) -> None:
-        """Declares the answers to a command. An undo needs this only if its receiver replies.
+        """Declares the possible replies to a command. A compensating command needs this declaration only if its receiver
+        replies.
 
         Args:
-            command: A class with ``@command``.
-            done: The answers which say that it was carried out. Only then is it undone.
-            refused: The answers which say that it had no effect.
+            command: A ``@command`` class.
+            done: The reply classes which mean that the command was carried out. Only such a command is compensated.
+            refused: The reply classes which mean that the command had no effect.
 
         Raises:
-            ConfigError: For a class of another kind, and for one that is declared twice.
+            ConfigError: If a class is of the wrong kind, or is declared twice.
         """
         saga = self.definition
         step = SagaStepDeclaration(describe(command), _classes(done), _classes(refused))
         named = f"saga {saga.name}: {command.__qualname__}"
         if not step.command.command:
-            raise ConfigError(f"{named} is an event, which nobody answers; declare it with @command")
+            raise ConfigError(f"{named} is an event, and events have no replies; declare it with @command")
         if step.command.type in saga.steps or set(step.done) & set(step.refused):
-            raise ConfigError(f"{named} or one of its answers is declared twice; name each once")
+            raise ConfigError(f"{named} or one of its replies is declared twice; name each once")
         saga.steps[step.command.type] = step
         for cls in step.done + step.refused:
             self._add_message(cls, cls)
 
     def starts(self, event: type[Any], *others: type[Any]) -> Callable[[F], F]:
-        """Registers the handler that begins an instance, for the class ``event`` and any ``others``. If the instance has
-        started already, the event goes to its handler of ``on``. Without one it is logged and ignored while the instance runs,
-        and becomes a dead letter after the end."""
+        """Registers the handler that starts a saga instance, for the class ``event`` and any ``others``.
+
+        If the instance has already started, the event goes to the handler that ``on`` has registered for its class. Without
+        such a handler, the event is logged and ignored while the instance is running, and becomes a dead letter after the
+        instance has ended.
+        """
         for cls in (event, *others):
             describe(cls)
         return self._make_decorator(self.definition.starts, (event, *others))
 
     def on(self, message: type[Any], *others: type[Any]) -> Callable[[F], F]:
-        """Registers a handler of running instances, for the class ``message`` and any ``others``: answers, events,
-        ``StepFailed``, ``TimedOut`` and ``AbortRequested``."""
+        """Registers a handler for running saga instances, for the class ``message`` and any ``others``. The classes can be
+        replies, events, ``StepFailed``, ``TimedOut`` and ``AbortRequested``."""
         for cls in {message, *others}.difference(NOTICES):
             describe(cls)
         return self._make_decorator(self.definition.handlers, (message, *others))
 
     def sample(self, *events: object, after: type[Any] | None = None) -> None:
-        """Gives ``bothends check`` the events of one instance. Each can come once, at any time, or never.
+        """Gives ``bothends check`` sample events for one saga instance. In the check, each event can arrive once, at any time,
+        or never.
 
         Args:
-            events: Starts and other events. Of those in a tuple, only one comes.
-            after: The class of a command or event. They come only once the saga has sent one of it.
+            events: Starting events and other events. A tuple lists alternatives, of which only one arrives.
+            after: A command or event class. The ``events`` arrive only after the saga has sent a message of this class.
 
         Raises:
-            ConfigError: For what is no object of a class with ``@event``.
+            ConfigError: If a sample is not an instance of an ``@event`` class.
         """
         for sample in events:
             messages = sample if isinstance(sample, tuple) else (sample,)
             if any(find_event_type(type(message)) is None for message in messages):
                 raise ConfigError(
-                    f"saga {self.definition.name}: {sample!r:.80} is no sample; give objects of classes with @event"
+                    f"saga {self.definition.name}: {sample!r:.80} is not a valid sample; give instances of @event classes"
                 )
             self.definition.samples.append(SagaSampleMessages(messages, None if after is None else describe(after).type))
 
     def sample_answers(self, command: type[C], answers: Callable[[C], Iterable[object]]) -> None:
-        """Gives ``bothends check`` the function ``answers``, which lists what the receiver can say to an object of the class
-        ``command``. Each declared answer that it leaves out is made from the command's fields."""
+        """Gives ``bothends check`` a function ``answers`` that lists the receiver's possible replies to an instance of the
+        class ``command``. Declared replies that the function omits are built from the command's fields."""
         describe(command)
         if not inspect.isgeneratorfunction(answers):
             _check_function(answers, "command")
         self.definition.sample_answers[command] = answers
 
     def invariant(self, function: P) -> P:
-        """Registers a ``function`` that ``bothends check`` calls with each possible ``SagaEnd``. It fails by raising, or by
-        returning a false value other than None."""
+        """Registers a ``function`` that ``bothends check`` calls with each possible ``SagaEnd``. The invariant fails if the
+        function raises an exception, or returns a false value other than None."""
         _check_function(function, "end")
         self.definition.invariants.append(function)
         return function
@@ -144,7 +153,9 @@ class Saga(Generic[S]):
             _check_function(function, "message", "s")
             for cls in classes:
                 if cls in handlers:
-                    raise ConfigError(f"saga {self.definition.name} has two handlers for {cls.__qualname__}; join them")
+                    raise ConfigError(
+                        f"saga {self.definition.name} has two handlers for {cls.__qualname__}; merge them into one"
+                    )
                 handlers[cls] = function
                 if cls not in NOTICES:
                     self._add_message(cls, function)
@@ -156,7 +167,9 @@ class Saga(Generic[S]):
         saga = self.definition
         declared = describe(cls)
         if cls in saga.starts and saga.is_answer(cls):
-            raise ConfigError(f"saga {saga.name}: {cls.__qualname__} is both a start and an answer; make a class for each")
+            raise ConfigError(
+                f"saga {saga.name}: {cls.__qualname__} is both a starting event and a reply; use a separate class for each"
+            )
         if saga.messages.get(declared.type) != declared:
             self._subscribe(declared, owner)
             saga.messages[declared.type] = declared
@@ -187,7 +200,7 @@ def _classes(classes: type[Any] | Sequence[type[Any]]) -> tuple[type[Any], ...]:
 def _check_function(function: Callable[..., object], *parameters: str) -> None:
     advice = f"write it as a plain function ({', '.join(parameters)}), without async and yield"
     if gives_coroutines(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise ConfigError(f"{name_of(function)} belongs to a saga, which does no I/O; {advice}")
+        raise ConfigError(f"{name_of(function)} belongs to a saga, which must not do I/O; {advice}")
     try:
         inspect.signature(function).bind(*parameters)
     except ValueError:  # a built-in without a signature, such as operator.attrgetter

@@ -88,17 +88,18 @@ class SagaStateChange:
 
     def refuse_late_start(self, saga: SagaDefinition, why: str) -> Permanent:
         return Permanent(
-            f"saga {saga.name}: this start came after its instance had {self.instance.stage}, and {why}; a key has only one "
-            f"instance, so discard this, and if the work is still needed, start it under a new key",
+            f"saga {saga.name}: this starting event arrived after its instance had {self.instance.stage}, and {why}; a key "
+            "has only one instance, so discard this event, and if the work is still needed, start it under a new key",
             reason="saga_ended",
         )
 
 
 class SagaContext(Generic[S]):
-    """One instance of a saga, while a handler runs. ``key`` names it, as text. Change ``state``, or set a new one.
+    """The ``s`` argument of a saga handler, which gives access to one saga instance. ``key`` is the instance's key, as a
+    string. You can modify ``state``, or assign a new object to it.
 
-    All that the handler decides is committed together with its message, or not at all. Each method raises ConfigError for a
-    wrong use, and InvalidEvent for a message that cannot be carried.
+    Everything that the handler does is committed together with its message, or not at all. Each method raises ConfigError if it
+    is used incorrectly, and InvalidEvent for a message that cannot be serialized.
     """
 
     key: str
@@ -115,38 +116,43 @@ class SagaContext(Generic[S]):
 
     @property
     def pending(self) -> frozenset[type[Any]]:
-        """The classes of the commands whose result is still to come, and of the expected events. A join waits until it is
-        empty."""
+        """The classes of the commands that have no result yet, and of the expected events. To join parallel steps, wait until
+        ``pending`` is empty."""
         instance = self._change.instance
         commands = [self._saga.step_of(type).command for type in self._change.index.awaited]
         events = [self._saga.event_of(type) for wait in instance.waits for type in wait.types]
         return frozenset(declared.cls for declared in commands + events)
 
     def send(self, command: object, *, undo: object, within: timedelta | None = None) -> None:
-        """Begins a step. Handlers get one result of it: an answer, ``StepFailed`` or ``TimedOut``.
+        """Starts a step by sending a command. The saga's handlers receive one result for the step: a reply, ``StepFailed`` or
+        ``TimedOut``.
 
         Args:
-            command: An object of a class that ``Saga.step`` has declared.
-            undo: The command that takes it back. None says that it may stay.
-            within: The time for its answer, above 0 and at most a hundred years. By default there is no deadline.
-                If a step with an undo has not begun by then, its receiver withdraws it.
+            command: An instance of a class that was declared with ``Saga.step``.
+            undo: The compensating command. None means that the step needs no compensation.
+            within: The time allowed for the reply, above 0 and at most a hundred years. By default there is no deadline. If a
+                step with a compensation has not started by the deadline, its receiver withdraws the step.
 
         Raises:
-            ConfigError: For a wrong argument, and if a result would have no handler.
+            ConfigError: If an argument is invalid, or if a possible result has no handler.
         """
         change = self._require_running("send")
         packed = pack_outgoing(command, self._saga.service)
         declared = self._saga.step_of(packed.type)
         if not declared.done:
-            raise ConfigError(f"the saga could not go on after {packed.type}; name its answer in saga.step(..., done=...)")
+            raise ConfigError(f"the saga could not continue after {packed.type}; declare its reply in saga.step(..., done=...)")
         for result in (*declared.done, *declared.refused, StepFailed):
             self._saga.handler_of(result)
         packed_undo = None if undo is None else pack_outgoing(undo, self._saga.service)
         if packed_undo is not None and not describe(type(undo)).command:
-            raise ConfigError(f"undo={type(undo).__qualname__} is an event, which nobody answers; declare it with @command")
+            raise ConfigError(
+                f"undo={type(undo).__qualname__} is an event, and events have no replies; declare it with @command"
+            )
         steps = change.instance.steps
         if len(steps) >= STEPS_MAX:
-            raise ConfigError(f"an instance has at most {STEPS_MAX} steps; end it, and emit an event that starts another")
+            raise ConfigError(
+                f"an instance can have at most {STEPS_MAX} steps; end this instance, and emit an event that starts another"
+            )
         name = f"{packed.type}#{1 + change.index.sent[packed.type]}"
         step = SagaStepRecord(name, packed, packed_undo, since_s=change.now_s, due_s=self._due_s(within))
         change.index.add(len(steps), step)
@@ -155,28 +161,33 @@ class SagaContext(Generic[S]):
         change.outgoing.append(OutgoingSagaMessage("do", packed, name, withdraw_in_s=withdraw_in_s))
 
     def expect(self, event: type[Any], *others: type[Any], within: timedelta | None = None) -> None:
-        """Waits for the next event of this class. It replaces an earlier ``expect`` of the class, with its deadline.
+        """Makes the saga instance wait for the next event of a class. The call replaces an earlier ``expect`` for the same
+        class, including its deadline.
 
         Args:
-            event: A class that has a handler, and answers no step.
-            others: Further classes. The first event of any of them ends the wait.
-            within: After this time the saga gets ``TimedOut``. By default it waits for ever.
+            event: An event class that has a handler and is not the reply to a step.
+            others: Further event classes. The first event of any of the classes ends the wait.
+            within: The time after which the saga receives ``TimedOut``. By default there is no deadline.
 
         Raises:
-            ConfigError: For a wrong argument, and if a result would have no handler.
+            ConfigError: If an argument is invalid, or if a possible result has no handler.
         """
         change = self._require_running("expect")
         types = tuple(describe(cls).type for cls in (event, *others))
         for cls in (event, *others):
             self._saga.handler_of(cls)
             if self._saga.is_answer(cls):
-                raise ConfigError(f"{cls.__qualname__} answers a step, which waits for it anyway; give within= to send")
+                raise ConfigError(
+                    f"{cls.__qualname__} is the reply to a step, so the saga already waits for it; to set a deadline, pass "
+                    "within= to s.send"
+                )
         number = change.instance.waits_made + 1
         waits = [wait for wait in change.instance.waits if set(types).isdisjoint(wait.types)]
         change.update(waits=(*waits, SagaEventWait(f"wait {number}", types, self._due_s(within))), waits_made=number)
 
     def emit(self, *events: object) -> None:
-        """Publishes ``events``. Nothing awaits or undoes them. Raises ConfigError for a step's command."""
+        """Publishes ``events``, which get no reply and no compensation. Raises ConfigError if one of them is a step's
+        command."""
         self._require_handler("emit")
         self._emit(events, self._change.step)
 
@@ -186,41 +197,54 @@ class SagaContext(Generic[S]):
         messages = [pack_outgoing(event, self._saga.service) for event in events]
         for packed in messages:
             if packed.type in self._saga.steps:
-                raise ConfigError(f"{packed.type} is a step, and would be neither answered nor undone; give it to s.send")
+                raise ConfigError(
+                    f"{packed.type} is a step's command, and an emitted command gets no reply and no compensation; send it "
+                    "with s.send"
+                )
         self._change.outgoing += [OutgoingSagaMessage("emit", packed, cause=cause) for packed in messages]
 
     def finish(self, *events: object) -> None:
-        """Ends the instance, whose steps stay done, and publishes ``events``. Raises ConfigError if a command is pending."""
+        """Ends the saga instance without compensating its steps, and publishes ``events``. Raises ConfigError if a command is
+        pending."""
         change = self._require_running("finish")
         if names := [step.name for step in change.instance.steps if step.is_awaited]:
-            raise ConfigError(f"finish() while {names[0]} has no result; finish only if nothing is left in s.pending")
+            raise ConfigError(
+                f"finish() was called while {names[0]} has no result; finish only if nothing is left in s.pending"
+            )
         self._emit(events, "finished")
         change.update(stage="finished", waits=())
 
     def abort(self, *events: object) -> None:
-        """Ends the instance, and publishes ``events`` at once. Then its steps that are done are undone one at a time, the
-        newest first, and so is each one that succeeds later."""
+        """Ends the saga instance, publishes ``events`` immediately, and compensates the completed steps. Compensations run one
+        at a time, starting with the newest step. A step that succeeds after the abort is compensated too."""
         change = self._require_running("abort")
         self._emit(events, "aborted")
         change.abort()
 
     def _require_handler(self, call: str) -> None:
         if self._is_over:
-            raise ConfigError(f"{call}() on a context after its handler has returned would be lost; use this handler's own `s`")
+            raise ConfigError(
+                f"{call}() was called on the context of a handler that has already returned, so it would be lost; use the "
+                "current handler's `s`"
+            )
         if self._had_ended:
             raise self._change.refuse_late_start(self._saga, f"its handler has called {call}(), which needs a running instance")
 
     def _require_running(self, call: str) -> SagaStateChange:
         self._require_handler(call)
         if (stage := self._change.instance.stage) != "running":
-            raise ConfigError(f"{call}() after the instance has {stage}; return from the handler once it has ended it")
+            raise ConfigError(
+                f"{call}() was called after the instance had {stage}; return from the handler after s.finish() or s.abort()"
+            )
         return self._change
 
     def _due_s(self, within: object) -> float | None:
         if within is None:
             return None
         if not isinstance(within, timedelta) or not timedelta(0) < within <= LIMITS.delay:
-            raise ConfigError(f"within={within!r:.60} is no duration above 0 and up to 100 years; write timedelta(hours=2)")
+            raise ConfigError(
+                f"within={within!r:.60} must be a duration above 0 and at most 100 years; write timedelta(hours=2)"
+            )
         self._saga.handler_of(TimedOut)
         return self._change.now_s + within.total_seconds()
 

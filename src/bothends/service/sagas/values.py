@@ -37,8 +37,8 @@ def unpack(packed: EncodedSagaValue, declared: EventType) -> Any:
     and Transient if a newer release stored it."""
     if packed.version > declared.version:
         raise Transient(
-            f"{packed.type} is stored with version {packed.version}, and this code knows up to {declared.version}; let a "
-            f"worker of the newer release handle it"
+            f"{packed.type} is stored with version {packed.version}, but this code only supports versions up to "
+            f"{declared.version}; a worker of the newer release must handle it"
         )
     return event_of(_as_message(packed), declared)
 
@@ -57,7 +57,7 @@ def _as_message(packed: EncodedSagaValue) -> Message:
 def unpack_state(packed: EncodedSagaValue | None, declared: EventType) -> Any:
     state = declared.cls() if packed is None else unpack(packed, declared)
     if state is DROPPED:
-        raise Undecodable(f"an upcaster has dropped the state {declared.type}; let it return one", reason="schema")
+        raise Undecodable(f"an upcaster dropped the state {declared.type}; the upcaster must return a value", reason="schema")
     return state
 
 
@@ -68,7 +68,10 @@ def pack_state(state: object, declared: EventType, before: EncodedSagaValue | No
         raise InvalidEvent(f"the state is a {type(state).__qualname__}; set it to a {declared.cls.__qualname__}")
     packed = pack_value(state, declared)
     if len(packed.body) > LIMITS.event_bytes:
-        raise InvalidEvent(f"the state has {len(packed.body)} bytes, the limit is {LIMITS.event_bytes}; store references in it")
+        raise InvalidEvent(
+            f"the state has {len(packed.body)} bytes, the limit is {LIMITS.event_bytes}; store large content elsewhere, and "
+            "keep references in the state"
+        )
     if before is None or before.body == packed.body or not (unknown := find_unknown_fields(before, declared)):
         return packed
     return msgspec.structs.replace(packed, body=msgspec.json.encode(unknown | _fields(packed.body)))

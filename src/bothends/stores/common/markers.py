@@ -140,7 +140,7 @@ class StandaloneInboxSteps:
                 "inbox_begins_empty",
                 consumer=key.consumer,
                 known=similar_names[-10:],
-                do="nothing if it is new; a renamed one needs inbox.alias, or copies take effect again",
+                do="nothing if the consumer is new; if it was renamed, call inbox.alias, or duplicates will be handled again",
             )
         query = "insert into {s}.consumers (name, group_name, service, seen_at) values (:name, :name, :service, {now})"
         yield from self._admin.insert_new(query, name=key.consumer, service=service)

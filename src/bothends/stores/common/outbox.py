@@ -16,6 +16,6 @@ def columns(row: OutboxRow) -> dict[str, Any]:
 
 def duplicate(row: OutboxRow) -> DuplicateEventId:
     return DuplicateEventId(
-        f"source {row.source!r} has an event with id {row.id!r} already; nothing was written and the transaction is usable: if "
-        "it is the same fact, go on, else give it an id of its own"
+        f"source {row.source!r} already has an event with id {row.id!r}; nothing was written, and the transaction is still "
+        "usable. If this is the same event, continue; otherwise give it a different id"
     )

@@ -324,7 +324,8 @@ def waiting_for_debezium(admin: AdminSteps, keys: Collection[bytes]) -> Steps[li
     [(may_read, role)] = rights.rows
     if not may_read:
         raise ConfigError(
-            f"this role cannot see what waits for Debezium; let the tables' owner run: grant select on {table} to {role}"
+            "this role cannot read the events that are waiting for Debezium; as the tables' owner, run: grant select on "
+            f"{table} to {role}"
         )
     result = yield admin.sql(
         "select topic, source, id from {s}.debezium_outbox "

@@ -175,7 +175,7 @@ def debezium_status(texts: SqlBuilder, count_max: int) -> Steps[tuple[dict[str, 
     """Returns the number of events that Debezium has not confirmed, and a problem report if it lags. ``unconfirmed`` is None if
     this role cannot read the table.
 
-    The SQL of docs/how-to/debezium.md keeps a mark in ``meta``. The mark begins with the time at which it was set, and is
+    The SQL of docs/reference/debezium.md keeps a mark in ``meta``. The mark begins with the time at which it was set, and is
     renewed only when Debezium has confirmed the log up to there. An outbox without Debezium has no mark, and the counts are
     None.
     """
@@ -192,9 +192,9 @@ def debezium_status(texts: SqlBuilder, count_max: int) -> Steps[tuple[dict[str, 
     return numbers, [
         HealthProblem(
             "debezium_late",
-            f"Debezium is {age_s:.0f} s behind, or does not run",
-            "see the connector's status and log in Kafka Connect, and that its topics exist; events wait in the table "
-            "debezium_outbox, and its slot holds back the write-ahead log. If the slot was lost, run again.sql of the guide to "
-            "Debezium before you start the connector",
+            f"Debezium is {age_s:.0f} s behind, or is not running",
+            "check the connector's status and log in Kafka Connect, and check that its topics exist; events wait in the table "
+            "debezium_outbox, and the replication slot retains the write-ahead log. If the slot was lost, run again.sql from "
+            "docs/reference/debezium.md before you start the connector",
         )
     ]

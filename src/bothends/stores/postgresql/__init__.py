@@ -39,8 +39,8 @@ class PostgresqlStore(Store):
         passwords.taken_from(url)
         if "replication" in dict(parse_qsl(parts_of(url)[3], keep_blank_values=True)):
             raise ConfigError(
-                f"the database URL {mask(url)!r} has the parameter replication=, with which PostgreSQL takes no ordinary "
-                "statements; leave it out: relays open their replication connection by themselves, where relay_source says so"
+                f"the database URL {mask(url)!r} has the parameter replication=, with which PostgreSQL accepts no ordinary "
+                "statements; remove it: relays open their own replication connection when relay_source requires one"
             )
         admin = PostgresqlAdminSteps(schema)
         super().__init__(url, schema, admin)

@@ -115,12 +115,12 @@ def _explain_no_commit(status: int) -> Exception:
     """Returns the error for a connection that has no healthy transaction to commit."""
     if status == TransactionStatus.INERROR:
         return CommitRefused(
-            "the transaction had failed before COMMIT: the handler caught a database error and went on; let the error out, or "
-            "run that statement in a savepoint"
+            "the transaction had failed before COMMIT: the handler caught a database error and continued; let the error "
+            "propagate, or run that statement in a savepoint"
         )
     if status == TransactionStatus.UNKNOWN:
         return psycopg.OperationalError("the connection was lost before COMMIT")
-    return CommitRefused(f"no transaction to commit (connection is {TransactionStatus(status).name}): it was ended before")
+    return CommitRefused(f"no transaction to commit (connection is {TransactionStatus(status).name}): it had already ended")
 
 
 def _check_tag(tag: str | None) -> None:
@@ -220,7 +220,7 @@ class _PostgresqlConnectionBase:
             self.driver.pgconn.finish()
             raise StoreUnavailable(
                 f"PostgreSQL cannot be used: the login was accepted, and then no answer came for {limit_s:g} s; behind a "
-                "pooler, see that the server is up and that the pool is large enough"
+                "pooler, check that the server is up and that the pool is large enough"
             ) from None
         return result
 
@@ -487,7 +487,10 @@ def _unavailable(error: psycopg.OperationalError) -> StoreUnavailable:
     if missing := _NO_DATABASE.search(message):  # libpq gives no SQLSTATE (3D000) when a connection is refused
         hint = f"create it (`createdb {shlex.quote(missing[1])}`), or set the right URL (`bothends config` shows it)"
     elif "unsupported startup parameter" in message:
-        hint = "the pooler passes no options on: take them out of the URL or Django's OPTIONS, and run `alter role ... set ...`"
+        hint = (
+            "the pooler does not forward startup options: remove them from the URL or Django's OPTIONS, and run `alter role "
+            "... set ...`"
+        )
     return StoreUnavailable(f"PostgreSQL cannot be used: {message}; {hint}")
 
 
@@ -503,9 +506,9 @@ def _reads_from_a_standby() -> StoreUnavailable:
 
 def _without_triggers() -> ConfigError:
     return ConfigError(
-        "session_replication_role is replica here, with which PostgreSQL fires no trigger and checks no foreign key, "
-        "and the role may not change it; let an administrator run: alter role ... reset session_replication_role (or alter "
-        "database; or take it out of the URL's options, PGOPTIONS or the server's configuration)"
+        "session_replication_role is replica here, so PostgreSQL does not fire triggers or check foreign keys, and the role "
+        "may not change the setting; as an administrator, run: alter role ... reset session_replication_role (or alter "
+        "database; or remove it from the URL's options, PGOPTIONS or the server's configuration)"
     )
 
 
@@ -518,5 +521,5 @@ def _unreadable(url: str) -> ConfigError:
         )
     return ConfigError(
         f"the database URL {mask(url)!r} cannot be read: give postgresql://user@host:port[,host:port]/name[?parameter=value] "
-        "with libpq's parameters, and special characters of names and passwords as %XX"
+        "with libpq's parameters, and percent-encode special characters in names and passwords as %XX"
     )

@@ -272,7 +272,9 @@ class PostgresqlInbox(PostgresqlWaitQueues, PostgresqlRateLimits, InboxSteps):
             yield Sql(self._check_commit, {"run": run, "last": last, "transaction": transaction})
         except Exception as error:
             if sqlstate_of(error) == _START_MARKER_GONE:
-                raise StartMarkerGone(f"start marker {run} is gone: another process took this worker for dead") from error
+                raise StartMarkerGone(
+                    f"start marker {run} is gone: another process assumed that this worker had died"
+                ) from error
             raise
 
     # Parked messages and dead letters

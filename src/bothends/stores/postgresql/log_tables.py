@@ -46,7 +46,7 @@ _NO_TABLES = ("3F000", "42883")
 """The SQLSTATEs for a missing schema and a missing function, which mean that the broker's tables do not exist."""
 _MADE_MEANWHILE = ("23505", "42P06", "42P07")
 _UPGRADED_MEANWHILE, _MORE_EXPIRED = "42701", "BE005"
-_UPGRADE = "let its owner, the role that made the schema bothends_broker, run: bothends topics create"
+_UPGRADE = "as the role that created the schema bothends_broker, run: bothends topics create"
 _OUTDATED = """select pg_has_role(relowner, 'member') and not current_setting('transaction_read_only')::bool
     from pg_class c where relname = 'segments' and relnamespace = to_regnamespace('bothends_broker')
     and exists (select from pg_constraint where conrelid = c.oid and contype = 'f')
@@ -54,16 +54,15 @@ _OUTDATED = """select pg_has_role(relowner, 'member') and not current_setting('t
 """A query that returns a row if ``log_tables_2.sql`` has not been applied and no restore is still at work. Its value says
 whether this session can apply it."""
 _REASONS_BY_SQLSTATE = {
-    "42P07": ("refused", f"a restore has left this table; {_UPGRADE}"),
-    "42804": ("unavailable", "this goes on by itself if its tables have just been upgraded"),
+    "42P07": ("refused", f"this table was left behind by a restore; {_UPGRADE}"),
+    "42804": ("unavailable", "work resumes automatically if the broker's tables have just been upgraded"),
     "42501": (
         "denied",
-        "let its owner run: grant usage on schema bothends_broker to ROLE; grant execute on all routines in "
-        "schema bothends_broker to ROLE (the first `bothends topics create` needs a role that may create "
-        "this schema, or owns it)",
+        "as the schema's owner, run: grant usage on schema bothends_broker to ROLE; grant execute on all routines in schema "
+        "bothends_broker to ROLE (the first `bothends topics create` needs a role that may create this schema, or owns it)",
     ),
     "53100": ("disk_full", "free some space"),
-    "55P03": ("locked", "this goes on by itself when the other transaction ends"),
+    "55P03": ("locked", "work resumes automatically when the other transaction ends"),
     "25006": ("unavailable", "use the URL of the primary"),
 } | dict.fromkeys(_NO_TABLES, ("no_tables", "it has no topics yet; create them with: bothends topics create"))
 _SERVER = f"""select current_setting('fsync') = 'off' and coalesce(current_setting('neon.timeline_id', true), '') = '',
@@ -110,11 +109,13 @@ _RISKS = (
     ConfigurationRisk(
         "error", "broker-fsync", "fsync is off, so a crash of the server can lose confirmed events", "set fsync = on"
     ),
-    ConfigurationRisk("error", "broker-standby", "this server is a standby, and takes no events", "use the URL of the primary"),
+    ConfigurationRisk(
+        "error", "broker-standby", "this server is a standby, and cannot accept events", "use the URL of the primary"
+    ),
     ConfigurationRisk(
         "warning",
         "broker-asynchronous-standby",
-        "commits wait for no standby, so a failover can lose confirmed events",
+        "commits do not wait for a standby, so a failover can lose confirmed events",
         "set synchronous_standby_names, or never promote that standby",
     ),
     ConfigurationRisk(
@@ -309,12 +310,12 @@ class PostgresqlBrokerClient:
             return
         rows = connection.ask(f"select format, ({_OUTDATED}) from bothends_broker.about()", (), self._time_left(ANSWER_S))
         if not rows:
-            raise StoreUnavailable("its table meta is empty; this goes on by itself when the restore or the copy has ended")
+            raise StoreUnavailable("its table meta is empty; work resumes automatically when the restore or the copy has ended")
         [(stored_format, self._can_upgrade)] = rows
         if stored_format != FORMAT:
             raise ConfigError(
-                f"the broker {mask(self._url)} has tables of format {stored_format}, and this version of "
-                f"bothends knows only format {FORMAT}; upgrade bothends"
+                f"the broker {mask(self._url)} has tables of format {stored_format}, but this version of bothends supports "
+                f"only format {FORMAT}; upgrade bothends"
             )
         self._format_known = True
 
@@ -342,7 +343,7 @@ class PostgresqlBrokerClient:
         with self._connected() as connection:
             [(read_only,)] = connection.ask("select current_setting('transaction_read_only')::bool", (), timeout_s)
             if writes and read_only:
-                raise StoreUnavailable("it is a standby or read-only, and takes no events; use the URL of the primary")
+                raise StoreUnavailable("it is a standby or read-only, and cannot accept events; use the URL of the primary")
 
     def risks(self) -> list[ConfigurationRisk]:
         with self._connected() as connection:

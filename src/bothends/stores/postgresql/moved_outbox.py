@@ -173,8 +173,8 @@ def _allow_changes(texts: PostgresqlAdminSteps) -> Steps[None]:
     changes = yield from missing_identities(texts)
     if not all(changes.values()):
         raise ConfigError(
-            "the outbox was restored from another server, and a publication forbids the change that its rows need; let the "
-            f"tables' owner run this, and start the relay again: {'; '.join(changes)}"
+            "the outbox was restored from another server, and a publication forbids the change that its rows need; run this "
+            f"as the tables' owner, and start the relay again: {'; '.join(changes)}"
         )
     for change in changes:
         yield texts.change(change)

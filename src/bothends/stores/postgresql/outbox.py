@@ -158,8 +158,8 @@ class PostgresqlTimers(TimerSteps):
             if was_deleted or not was_seen:
                 return bool(was_deleted)
         raise StoreUnavailable(
-            f"a timer still waits after {_CANCELS_MAX} tries to cancel it: repeat the transaction, and look for a trigger or a "
-            "policy that prevents a DELETE from the table timers"
+            f"a timer is still pending after {_CANCELS_MAX} attempts to cancel it: repeat the transaction, and look for a "
+            "trigger or a policy that prevents a DELETE from the table timers"
         )
 
     def fire_inside(self, back_s: float = EVER_S, only: TimerName | None = None) -> Steps[int]:

@@ -124,7 +124,7 @@ class PgBouncerSessionState:
         if len(self.setup) >= _SETUP_MAX:
             raise ConfigError(
                 f"the application changes more than {_SETUP_MAX} settings on a new connection, and behind a pooler each "
-                "transaction would repeat them; give them to the role instead: alter role ... set ..."
+                "transaction would repeat them; set them on the role instead: alter role ... set ..."
             )
         self.setup.append(statement)
 

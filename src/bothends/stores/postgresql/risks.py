@@ -49,8 +49,8 @@ _OBJECTS = """
 _POOLER = ConfigurationRisk(
     "warning",
     "pooler",
-    "the URL leads to a connection pooler: workers get no notifications, relays may be unable to read the log, and a setting "
-    "or session lock that a handler makes within a database function reaches the pooler's other clients",
+    "the URL leads to a connection pooler: workers get no notifications, relays may be unable to read the write-ahead log, "
+    "and a setting or session lock that a handler makes within a database function reaches the pooler's other clients",
     "make its pool larger than the handlers' connections of all replicas together, or heartbeats wait behind handlers; if it "
     "is a proxy that does not pool, such as Neon's direct endpoint, add `options=-c%20bothends.pooler%3Doff` to the URL",
 )
@@ -109,7 +109,7 @@ def risks(*, pooled: bool) -> Steps[list[ConfigurationRisk]]:
             ConfigurationRisk(
                 "warning",
                 "asynchronous-standby",
-                "commits wait for no standby, so a failover can undo the latest",
+                "commits do not wait for a standby, so a failover can undo the latest commits",
                 "set synchronous_standby_names and synchronous_commit = on, or never promote that standby",
             )
         )
@@ -158,8 +158,8 @@ def _of_identity() -> Steps[list[ConfigurationRisk]]:
             ConfigurationRisk(
                 "error",
                 "timeline",
-                f"no relay can start, since the server does not tell which one it is ({message})",
-                "let the role execute pg_control_system, pg_current_wal_lsn and pg_walfile_name (on Aurora, set "
+                f"no relay can start, since the server's identity cannot be read ({message})",
+                "allow the role to execute pg_control_system, pg_current_wal_lsn and pg_walfile_name (on Aurora, set "
                 "rds.logical_replication = 1)",
             )
         ]
@@ -167,8 +167,8 @@ def _of_identity() -> Steps[list[ConfigurationRisk]]:
         ConfigurationRisk(
             "warning",
             "timeline",
-            "the server does not tell its position in the log, so a restore to a point in time may be noticed only "
-            "minutes later, when the events that waited in it have gone out without being marked as possible copies",
-            "let the role execute pg_current_wal_lsn and pg_walfile_name (on Aurora, set rds.logical_replication = 1)",
+            "the server does not report its position in the write-ahead log, so a point-in-time restore may be detected only "
+            "minutes later, after the restored events have been published without being marked as possible duplicates",
+            "allow the role to execute pg_current_wal_lsn and pg_walfile_name (on Aurora, set rds.logical_replication = 1)",
         )
     ]

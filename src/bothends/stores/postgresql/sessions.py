@@ -186,9 +186,9 @@ class PostgresqlSessionHeartbeats(SessionSteps):
             detected.append(
                 _cannot_end(
                     me,
-                    f"some belong to role {other}",
+                    f"some sessions belong to role {other}",
                     (
-                        "run workers under a role that is no superuser"
+                        "run workers under a role that is not a superuser"
                         if is_superuser
                         else f"run `grant {lacks} to {me}`, or run all workers and relays under one role"
                     ),

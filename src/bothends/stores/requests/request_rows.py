@@ -60,7 +60,7 @@ def ask_again(
         timeout_s=timeout_s,
     )
     if not result.rows:
-        raise PayloadConflict(f"{source} has sent another request with the id {id!r}; give each request an id of its own")
+        raise PayloadConflict(f"{source} has sent another request with the id {id!r}; give each request a unique id")
     reply_type, version, body = result.rows[0]
     return None if reply_type is None else EncodedReply(reply_type, version, bytes(body))
 

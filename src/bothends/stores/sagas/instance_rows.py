@@ -65,8 +65,8 @@ def row_of(values: Sequence[Any]) -> SagaRow:
         return SagaRow(consumer, bytes(key).decode(), id, _decode(record), float(started_s), float(age_s))
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise ConfigError(
-            f"the row with the id {id} in the table sagas is damaged; take it from a backup, or settle its steps by hand and "
-            f"delete it"
+            f"the row with the id {id} in the table sagas is damaged; restore the row from a backup, or resolve the "
+            "instance's steps manually and delete the row"
         ) from error
 
 
@@ -170,7 +170,7 @@ def lock_due(texts: SqlBuilder, consumer: int, until_s: float, most: int) -> Ste
         try:
             rows.append(row_of(values))
         except ConfigError as error:
-            _log.warning("saga_deadlines_wait", error=str(error), effect="those of other instances fire")
+            _log.warning("saga_deadlines_wait", error=str(error), effect="the deadlines of other instances still fire")
             yield texts.change(_POSTPONE, consumer=consumer, key=values[1], at=until_s + _DAMAGED_S)
     return rows
 

@@ -167,7 +167,7 @@ class SqliteConnection:
 
     def commit(self) -> None:
         if not self.driver.in_transaction:
-            raise CommitRefused("no transaction to commit: it was ended before")
+            raise CommitRefused("no transaction to commit: it had already ended")
         self.driver.execute("commit")
         self._ended()
 
@@ -221,7 +221,7 @@ class SqliteAsyncConnection:
 
     async def commit(self) -> None:
         if not self.driver.in_transaction:
-            raise CommitRefused("no transaction to commit: it was ended before")
+            raise CommitRefused("no transaction to commit: it had already ended")
         await self.driver.execute("commit")
         self._ended()
 
@@ -298,13 +298,13 @@ def connect_groups(url: str) -> SqliteConnection:
         connection.driver.executescript(f"begin immediate; {sqlite_tables()} commit;")
     except sqlite3.Error as error:
         connection.close()
-        raise StoreUnavailable(f"SQLite cannot make the tables of consumer groups in {beside}: {error}") from error
+        raise StoreUnavailable(f"SQLite cannot create the consumer group tables in {beside}: {error}") from error
     return connection
 
 
 def _unavailable(uri: str, error: sqlite3.Error) -> StoreUnavailable:
     code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_ERROR) & 0xFF
-    hint = "is the folder there and writable?"
+    hint = "check that the folder exists and is writable"
     if code in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED):
         hint = "commit or close the session or connection that has a transaction open there first"
     return StoreUnavailable(f"SQLite cannot open {uri}: {error}; {hint}")

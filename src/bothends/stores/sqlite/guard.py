@@ -206,7 +206,7 @@ class GuardedSqliteConnection(Guard, sqlite3.Connection):
         """Raises StoreUnavailable if ``cut`` has aborted this connection, as other stores' guards do, instead of the driver's
         error about a closed database. The caller must hold the ``statement_lock``."""
         if self._cut:
-            raise StoreUnavailable("the connection was given up")
+            raise StoreUnavailable("the worker has abandoned the connection")
 
     def check_statement(self, text: str) -> None:
         self.refuse_if_cut()

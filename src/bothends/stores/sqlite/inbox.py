@@ -176,7 +176,7 @@ class SqliteInbox(InboxSteps):
         else:
             result = yield Sql("select id from bothends_runs where id = :run and voided = 0", {"run": run})
         if not result.rows:
-            raise StartMarkerGone(f"start marker {run} is gone: another process took this worker for dead")
+            raise StartMarkerGone(f"start marker {run} is gone: another process assumed that this worker had died")
 
     # Parked messages and dead letters
 

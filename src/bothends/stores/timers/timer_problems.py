@@ -15,8 +15,8 @@ def timer_troubles(counts: TimerCounts, *, has_relay: bool, has_debezium: bool) 
         what = f"{timers_are} overdue, by up to {counts.overdue_s:.0f} s"
         if has_relay:
             fix = (
-                "upgrade the relays, since earlier releases fire no timers; else see `timers_not_fired` in their log, or end "
-                "the open transaction that has set or cancelled the first one"
+                "upgrade the relays, since earlier releases do not fire timers; otherwise see `timers_not_fired` in their "
+                "log, or end the open transaction that has set or cancelled the earliest timer"
             )
         elif has_debezium:
             fix = "start `bothends work` of this release for a service with debezium=True, or `bothends relay`"

@@ -96,14 +96,14 @@ def check(row: OutboxRow) -> None:
     delay."""
     if row.given_id:
         raise InvalidEvent(
-            f"id={row.id!r}: with relay_source message no event is stored, so it is not known whether this id was there "
-            "before; leave id= out, or set relay_source to auto"
+            f"id={row.id!r}: with relay_source=message events are not stored in a table, so a reused id cannot be detected; "
+            "leave id= out, or set relay_source to auto"
         )
     if row.deliver_at is not None or row.delay_s is not None:
         name = "delay" if row.deliver_at is None else "deliver_at"
         raise InvalidEvent(
-            f"{name}: with relay_source message no event is stored, so none can wait for its time; leave {name}= out, or set "
-            f"relay_source to auto"
+            f"{name}: with relay_source=message events are not stored in a table, so they cannot be delayed; leave {name}= "
+            "out, or set relay_source to auto"
         )
 
 

@@ -172,8 +172,12 @@ class ReplicationSlotSteps:
         name = self.publication.replace('"', '""')
         create = f"create publication \"{name}\"{tables} with (publish = 'insert', publish_via_partition_root = true)"
         if not may_create:
-            who = "one who may create in the database" if self._messages else "the table's owner, who may create there,"
-            raise ConfigError(f"the role may not make the publication; let {who} run: {create}")
+            who = (
+                ("a role with the CREATE privilege on the database")
+                if self._messages
+                else ("the table's owner, with the CREATE privilege on the database")
+            )
+            raise ConfigError(f"the role may not create the publication; as {who}, run: {create}")
         quote = dollar_quote(create)
         yield Sql(
             f"do {quote} begin {create}; exception when duplicate_object or unique_violation then null; end {quote}", rows=False
