@@ -142,7 +142,7 @@ def test_toml_has_types_of_its_own() -> None:
 
 
 def test_a_slip_of_the_pen_in_toml_is_named() -> None:
-    with pytest.raises(ConfigError, match="no setting 'partition'; is it 'partitions'"):
+    with pytest.raises(ConfigError, match="no setting 'partition'; did you mean 'partitions'"):
         settings(toml={"": "pyproject.toml", "partition": 4})
     with pytest.raises(ConfigError, match=r"\[orders\].*'lease'"):
         settings(toml={"": "pyproject.toml", "orders": {"lease": 4}})
@@ -212,7 +212,9 @@ def test_only_postgresql_has_a_log_to_read(source: str) -> None:
     if source in ("auto", "poll"):
         assert need_source(on_sqlite) == "poll"
         return
-    with pytest.raises(ConfigError, match=f"relay_source is {source} \\(BOTHENDS_RELAY_SOURCE\\).*set it to auto or poll"):
+    with pytest.raises(
+        ConfigError, match=f"relay_source is {source} \\(BOTHENDS_RELAY_SOURCE\\).*set relay_source to auto or poll"
+    ):
         need_source(on_sqlite)
 
 

@@ -56,9 +56,9 @@ def test_what_is_no_name_is_refused_and_not_shown(wrong: str) -> None:
     ("name", "said"),
     [
         ("no_such_module:f", "cannot be imported"),
-        (f"{__name__}:missing", "no plain function"),
-        (f"{__name__}:awaited", "no plain function"),
-        (f"{__name__}:SECRET", "no plain function"),
+        (f"{__name__}:missing", "not a plain function"),
+        (f"{__name__}:awaited", "not a plain function"),
+        (f"{__name__}:SECRET", "not a plain function"),
     ],
 )
 def test_a_function_that_is_not_there_is_a_mistake_and_no_outage(name: str, said: str) -> None:

@@ -34,12 +34,12 @@ def test_a_runtime_directory_that_others_can_write_is_refused(tmp_path: Path, mo
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
     (tmp_path / "bothends").mkdir()
     (tmp_path / "bothends").chmod(0o777)
-    with pytest.raises(ConfigError, match="this user alone"):
+    with pytest.raises(ConfigError, match="only this user owns"):
         directory()
     (tmp_path / "bothends").rmdir()
     (tmp_path / "elsewhere").mkdir()
     os.symlink(tmp_path / "elsewhere", tmp_path / "bothends")
-    with pytest.raises(ConfigError, match="this user alone"):
+    with pytest.raises(ConfigError, match="only this user owns"):
         directory()
     with pytest.raises(ConfigError, match="BOTHENDS_RUNTIME_DIR"):
         directory("/proc/nothing/can/be/made/here")

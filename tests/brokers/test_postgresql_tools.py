@@ -149,7 +149,7 @@ def test_tables_that_a_restore_has_left_stop_nothing_and_go(server: AgedServer, 
         append(url, "t", 2, 3)
     with pytest.raises(Exception, match="depends on schema bothends_broker"):
         server.restore(dump, "shop", *CLEAN)
-    with pytest.raises(PublishError, match=r"records_1_2.* already exists.*its owner.*topics create"):
+    with pytest.raises(PublishError, match=r"records_1_2.* already exists.*the role that created the schema.*topics create"):
         append(role_with_usage(url), "t", 3, 4)
     append(url, "t", 3, 4)
     assert readable(url, "t") == stored(url) == [0, 3]

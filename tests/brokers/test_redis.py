@@ -233,7 +233,10 @@ def test_a_position_beyond_the_end_is_reported_by_the_poll_that_finds_it(broker:
     """New entries hide the loss from whoever gets the partition next, so a stop or a rebalance must not come between."""
     publish(broker, numbered("t", 0, 3))
     broker.set_position("g", RecordPosition("t", 0, 5))
-    with closing(CollectingTestConsumer(broker, "g", "t")) as reader, pytest.raises(PositionLost, match="beyond the log's end"):
+    with (
+        closing(CollectingTestConsumer(broker, "g", "t")) as reader,
+        pytest.raises(PositionLost, match="beyond the end of the partition"),
+    ):
         until(lambda: reader.poll(timeout_s=0.0) or reader.held)
 
 

@@ -461,7 +461,7 @@ def test_init_makes_a_project_whose_test_passes(tmp_path: Path, capsys: pytest.C
         (["work", "--consumers", "nope"], "no consumer 'nope'"),
         (["work", "--service", "nope"], "no service 'nope'"),
         (["work", "--processes", "0"], "--processes"),
-        (["status", "--app", "not a module"], "not a module's name"),
+        (["status", "--app", "not a module"], "not a valid module name"),
         (["relay", "--database", "mysql://x"], "postgresql://"),
     ],
 )

@@ -57,8 +57,8 @@ def test_an_operator_sets_and_resets_numbers_and_each_change_is_audited(bothends
 @pytest.mark.parametrize(
     ("arguments", "status", "said"),
     [
-        (["tenant", "--yes"], 2, "limits nothing"),
-        (["tenant", "--rate", "fast", "--yes"], 2, "is no rate"),
+        (["tenant", "--yes"], 2, "neither rate nor running is set"),
+        (["tenant", "--rate", "fast", "--yes"], 2, "is not a valid rate"),
         (["tenant", "--running", "0", "--yes"], 2, "from 1 to"),
         (["tenant", "--running", "1"], 2, "--yes"),
         (["tennant", "--running", "1", "--yes"], 2, "one of: tenant"),

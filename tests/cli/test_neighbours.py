@@ -102,6 +102,6 @@ def test_status_shows_the_dead_letters_while_an_old_worker_has_written_its_name_
 @pytest.mark.parametrize("option", ["concurrency", "batch_max"])
 @pytest.mark.parametrize("value", [2.5, float("nan"), "4"])
 def test_a_count_must_be_a_whole_number(option, value):
-    with pytest.raises(ConfigError, match=f"{option}=.* is no whole number"):
+    with pytest.raises(ConfigError, match=f"{option}=.* is not a whole number"):
         Service("shop").consumer("stock", **{option: value})
     assert repr(getattr(Service("shop").consumer("stock", **{option: 2.0}), option)) == "2"

@@ -240,7 +240,7 @@ def test_a_wrong_configuration_ends_with_2_and_one_line(project: Project) -> Non
 def test_a_log_that_sqlite_has_not_is_wrong_use(project: Project, source: str) -> None:
     relay = project.start("relay", "--source", source)
     assert relay.process.wait(HANG_S) == 2
-    assert f"relay_source is {source} (--source), but only PostgreSQL has a log" in relay.log.read_text()
+    assert f"relay_source is {source} (--source), but only PostgreSQL has a write-ahead log" in relay.log.read_text()
     assert "Traceback" not in relay.log.read_text()
 
 

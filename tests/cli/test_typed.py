@@ -67,7 +67,7 @@ def test_a_file_whose_name_ends_with_a_space_is_not_left_behind(bothends, projec
 @pytest.mark.parametrize("table", ["tool.bothends", "tool.bothends.order-desk", "order_desk", "Order-Desk"])
 def test_a_table_by_which_a_service_would_lose_its_prefix_is_refused(project, monkeypatch, table):
     (project / "bothends.toml").write_text(f'[{table}]\ngroup_prefix = "staging-"\n')
-    with pytest.raises(ConfigError, match=rf"\[{table}\] in bothends.toml sets nothing.*order-desk"):
+    with pytest.raises(ConfigError, match=rf"\[{table}\] in bothends.toml matches no service.*order-desk"):
         settings()
     monkeypatch.setenv("BOTHENDS_GROUP_PREFIX", "staging-")
     assert settings().group_prefix == "staging-"

@@ -193,7 +193,7 @@ def test_a_traceback_begins_at_its_first_line_and_has_no_frames_of_this_package(
     assert kept.startswith("Traceback (most recent call last):\n")
     assert "outbox_rows.py" not in kept
     assert "in deep" in kept
-    assert "TypeError: None is no event" in kept
+    assert "TypeError: None is not an event" in kept
 
 
 @pytest.mark.parametrize("text", ["x", "long " * 5_000])

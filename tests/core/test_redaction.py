@@ -130,5 +130,5 @@ def test_an_edit_cannot_move_a_hidden_argument_to_a_parameter_that_is_shown():
     call = task_call("Ada", "a@b.c", arg_names=names)
     assert redactor.restored(call, task_call("Eve", "[redacted 1]", arg_names=names)) == call.replace(b"Ada", b"Eve")
     for edited in (task_call("[redacted 1]", "", arg_names=names), task_call("Ada", "[redacted 1]", arg_names=names[::-1])):
-        with pytest.raises(ConfigError, match="stands for no value"):
+        with pytest.raises(ConfigError, match="is not a placeholder for a value"):
             redactor.restored(call, edited)

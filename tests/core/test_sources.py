@@ -133,7 +133,7 @@ def test_a_position_in_another_log_says_nothing() -> None:
     assert plan(there, keeps=True, messages=False).action == "recreate"
     found = plan(there, keeps=True, messages=True)
     assert found.action == "resume"
-    assert "another log" in found.reason
+    assert "another server's WAL" in found.reason
 
 
 def test_tries_come_later_each_time_and_budgets_are_bytes() -> None:

@@ -30,7 +30,7 @@ print("built", flush=True)
 execute_from_command_line(["manage.py", "bothends", "status"])
 """
 CASES = {
-    "no database": ("DATABASES = {}", "use one on PostgreSQL or SQLite"),
+    "no database": ("DATABASES = {}", "use a PostgreSQL or SQLite database"),
     "sqlite in memory": ("DATABASES = {'default': {'ENGINE': 'django.db.backends.sqlite3', 'NAME': ':memory:'}}", "E001"),
     "no setting": ("del BOTHENDS", "do not name a service"),
     "no secret": ("import os; os.environ['BOTHENDS_BROKER_URL_FILE'] = 'absent'", "BOTHENDS_BROKER_URL_FILE"),

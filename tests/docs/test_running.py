@@ -137,7 +137,7 @@ def test_what_does_not_end_is_stopped_with_its_section(tmp_path: Path) -> None:
 
 
 def test_what_should_not_end_and_does(tmp_path: Path) -> None:
-    with pytest.raises(PageError, match=r"(?s)was not ready.*no application is named"):
+    with pytest.raises(PageError, match=r"(?s)was not ready.*no application was specified"):
         follow(tmp_path, "'''sh\nbothends run\n'''\n")
 
 

@@ -215,7 +215,11 @@ def uneven_trip(world, trip, *, has_finished_undone):
         return Excuse.FINISHED_UNREPORTED
     if has_finished_undone:
         said = str([world.read(listed, "list", "--consumer", world.release.saga) for listed in ("dead", "keys")])
-        return Excuse.FINISHED_AFTER_ALL if "stock" in trip.restores and "was undone before a restore" in said else None
+        return (
+            Excuse.FINISHED_AFTER_ALL
+            if "stock" in trip.restores and "was compensated before a database restore" in said
+            else None
+        )
     if not trip.has_met_a_loss:
         return None
     if any(one["key"] == trip.key for one in world.read("sagas", "list", "--stuck")):

@@ -73,9 +73,9 @@ def test_included_modules_register_their_handlers(folder: Path) -> None:
         ("pack.not_there", "no module"),
         ("two_c:nope", "it has orders, stock, also"),
         ("two_c:__name__", "no Service named"),
-        ("a-b", "not a module's name"),
-        ("", "not a module's name"),
-        (".two_c", "not a module"),
+        ("a-b", "not a valid module name"),
+        ("", "not a valid module name"),
+        (".two_c", "not a valid module name"),
     ],
 )
 def test_what_is_not_there_is_named(folder: Path, name: str, says: str) -> None:
@@ -119,7 +119,7 @@ def test_a_worker_without_work_is_told_why(folder: Path) -> None:
     write(folder, "handlerless", 'from bothends import Service\na = Service("a")\nc = a.consumer("c", topic="t")\n')
     with pytest.raises(ConfigError, match="has no handler"):
         load("handlerless").consumers()
-    with pytest.raises(ConfigError, match=r"there is a\.c"):
+    with pytest.raises(ConfigError, match=r"its consumers are: a\.c"):
         load("handlerless").consumers(names=["d"])
 
 
@@ -180,5 +180,5 @@ c = Service("c", database="sqlite:///x.db")
     with pytest.raises(ConfigError, match=r"a, b share one outbox but differ in relay_source \(auto, wal\)"):
         load("sources").outboxes()
     assert load("sources").outboxes("b")[0].source == "auto"
-    with pytest.raises(ConfigError, match="only PostgreSQL has a log"):
+    with pytest.raises(ConfigError, match="only PostgreSQL has a write-ahead log"):
         load("sources", {"relay_source": "wal"}).check(service="c", relays=True, workers=False, consumers=())

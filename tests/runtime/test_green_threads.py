@@ -42,4 +42,4 @@ def test_work_ends_and_names_the_library(tmp_path: Path, library: str, module: s
         check=False,
     )
     assert ended.returncode == 2
-    assert f"has let {library} (" in ended.stderr
+    assert f"{library} (" in ended.stderr

@@ -80,6 +80,6 @@ async def test_a_worker_on_a_database_without_a_log_does_not_start(sqlite_store:
     shop = Service("shop", database=sqlite_store.url, broker=broker_url, relay_source="message")
     handle: Callable[[Placed], None] = lambda event: None  # noqa: E731
     shop.consumer("stock").handle(Placed)(handle)
-    with pytest.raises(ConfigError, match="only PostgreSQL has a log"):
+    with pytest.raises(ConfigError, match="only PostgreSQL has a write-ahead log"):
         async with running(shop, relay=False):
             pytest.fail("it runs")

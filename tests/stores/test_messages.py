@@ -223,7 +223,7 @@ async def test_other_databases_have_no_log(
 ) -> None:
     async with opener(sqlite_url) as held:
         await held.execute("insert into business (id) values ('x')")
-        with pytest.raises(ConfigError, match="only PostgreSQL has a log"):
+        with pytest.raises(ConfigError, match="only PostgreSQL has a write-ahead log"):
             await held.add(by_message, {}, type="a")
         await held.rollback()
 

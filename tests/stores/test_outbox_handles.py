@@ -212,13 +212,13 @@ async def test_of_many_one_that_is_wrong_leaves_nothing(opened: Opened, service:
     good = ({"n": 1}, {"type": "n"})
     with pytest.raises(InvalidEvent) as caught:
         await held.add_many(service, [good, ({"n": 2}, {})])
-    assert caught.value.__notes__ == ["it is number 1 (from 0) of add_many; nothing was written"]
-    with pytest.raises(InvalidEvent, match=r"number 1 .*makes the ids itself"):
+    assert caught.value.__notes__ == ["the invalid event is at index 1 in add_many; nothing was written"]
+    with pytest.raises(InvalidEvent, match=r"index 1: .*add_many generates the ids"):
         await held.add_many(service, [good, ({"n": 2}, {"type": "n", "id": "7"})])
-    with pytest.raises(InvalidEvent, match="knows no option 'topics'"):
+    with pytest.raises(InvalidEvent, match="there is no option 'topics'"):
         await held.add_many(service, [({"n": 2}, {"topics": "n"})])
     for wrong in (({"n": 2},), ({"n": 2}, "n"), (1, 2, 3)):
-        with pytest.raises(TypeError, match="no pair"):
+        with pytest.raises(TypeError, match=r"not an \(event, options\) pair"):
             await held.add_many(service, [wrong])
     await held.commit()
     assert (look.ids, look.business(id)) == ([], 1)

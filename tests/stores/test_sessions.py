@@ -256,7 +256,7 @@ def test_the_risks_name_the_grants_that_are_enough(desk, member_of, lacks):
 
 def test_no_grant_helps_against_a_superuser(desk):
     desk.opened()
-    assert desk.fixes(desk.connect(desk.role())) == ["run workers under a role that is no superuser"]
+    assert desk.fixes(desk.connect(desk.role())) == ["run workers under a role that is not a superuser"]
     assert desk.fixes(desk.other) == []
 
 

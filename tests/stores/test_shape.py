@@ -38,14 +38,14 @@ def everything(store):
         (None, "drop table {s}.effects", "effects is missing"),
         (2, "alter table {s}.parked rename column error to fault", "they say version 2, but .*parked has no column error"),
         (2, "update {s}.meta set value = '5' where name = 'schema_version'", "they say version 5, but .*, and 3 more"),
-        (3, "update {s}.meta set value = '2' where name = 'schema_version'", "requests is there already"),
-        (None, "delete from {s}.meta", "no schema version of bothends, but .* is there already"),
+        (3, "update {s}.meta set value = '2' where name = 'schema_version'", "requests already exists"),
+        (None, "delete from {s}.meta", "no bothends schema version, but .* already exists"),
         (
             None,
             "update {s}.meta set value = 'six' where name = 'schema_version'",
-            "the row schema_version of meta has no number",
+            "the row schema_version of the table meta is not a number",
         ),
-        (None, "alter table {s}.meta rename column value to content", "no schema version of bothends"),
+        (None, "alter table {s}.meta rename column value to content", "no bothends schema version"),
     ],
 )
 def test_tables_that_were_changed_are_refused_by_name(store, version, change, said):
@@ -60,7 +60,7 @@ def test_tables_that_were_changed_are_refused_by_name(store, version, change, sa
 
 def test_a_table_of_another_program_with_one_of_our_names_is_refused(store):
     do(store, *["create schema bothends"] * store.dialect.has_schemas, "create table {s}.outbox (payload text)")
-    with pytest.raises(ConfigError, match="outbox is there already; give bothends a schema or database of its own"):
+    with pytest.raises(ConfigError, match="outbox already exists; give bothends a schema or database of its own"):
         apply(store)
     assert not ask(store, store.admin.exists().text.replace(":name", "'bothends.meta'"))[0][0]
 
@@ -103,7 +103,7 @@ def test_tables_of_a_later_release_are_used_and_left_alone(store, later_release,
     before = everything(store)
     need(store)
     assert apply(store) == []
-    with pytest.raises(ConfigError, match="go down with the release that went up"):
+    with pytest.raises(ConfigError, match="downgrade the schema with the release that upgraded it"):
         apply(store, latest)
     assert everything(store) == before
 
@@ -113,7 +113,9 @@ def test_code_that_is_older_than_meta_allows_is_refused(store, later_release):
     assert not later_release(f"-- Oldest code: {oldest}").rolling
     assert ask(store, "select value from {s}.meta where name = 'oldest_code'") == [(str(oldest),)]
     for act in (apply, need):
-        with pytest.raises(ConfigError, match=f"needs a bothends that knows version {oldest}, .*; upgrade bothends"):
+        with pytest.raises(
+            ConfigError, match=f"needs a bothends release that supports schema version {oldest}, .*; upgrade bothends"
+        ):
             act(store)
 
 

@@ -56,5 +56,5 @@ def test_whoever_changes_a_new_file_is_waited_for(
 
 
 def test_a_folder_that_is_not_there_is_said_at_once(tmp_path: Path) -> None:
-    with pytest.raises(StoreUnavailable, match="is the folder there"):
+    with pytest.raises(StoreUnavailable, match="check that the folder exists"):
         connect(f"sqlite:///{tmp_path}/no/where.db")

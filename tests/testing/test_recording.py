@@ -259,9 +259,9 @@ def test_a_batch_context_knows_whose_event_each_is() -> None:
 def test_a_cause_that_is_none_of_the_events_is_refused() -> None:
     stock = [StockUpdated("brie", 1)]
     ctx = batch_context(events=stock)
-    with pytest.raises(InvalidEvent, match="none of this call's events"):
+    with pytest.raises(InvalidEvent, match="neither one of this batch's events"):
         ctx.emit(StockUpdated("gouda", 1), cause=StockUpdated("brie", 1))
-    with pytest.raises(InvalidEvent, match=r"give ctx.messages\[n\]"):
+    with pytest.raises(InvalidEvent, match=r"pass ctx.messages\[n\]"):
         batch_context(events=stock * 2).emit(StockUpdated("gouda", 1), cause=stock[0])
     with pytest.raises(MissingKey):
         ctx.emit(StockUpdated(None, 1), cause=stock[0])
@@ -277,7 +277,7 @@ def test_envelopes_are_one_for_each_event() -> None:
 
 def test_a_batch_has_no_outside_calls() -> None:
     ctx: Any = batch_context(events=[1])
-    with pytest.raises(EffectNotAllowed, match=r"ctx.once in a batch handler"):
+    with pytest.raises(EffectNotAllowed, match=r"ctx.once is not available in a batch handler"):
         ctx.once("a", never_called, result=Receipt)
     with pytest.raises(AttributeError, match=r"ctx\.messages"):
         ctx.message  # noqa: B018

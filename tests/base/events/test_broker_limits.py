@@ -88,7 +88,7 @@ def sent(outbox: Outbox, db: sqlite3.Connection, body: bytes, **options: Any) ->
     ("url", "fits", "body", "said"),
     [
         (SQS, b"x" * 259_000, b"x" * 262_000, r"t: .* bytes on Amazon SNS, whose limit is 262144; keep the content elsewhere"),
-        (SQS, b"\xff" * 194_000, b"\xff" * 197_000, r"\(the body as base64, since it is no text\) on Amazon SNS"),
+        (SQS, b"\xff" * 194_000, b"\xff" * 197_000, r"\(the body as base64, since it is not text\) on Amazon SNS"),
         (BUS, b"\xff" * 254_000, b"x" * 256_000, r"on Azure Service Bus, whose limit is 256000; .* or set message_bytes in"),
         (f"{BUS}?message_bytes=500000", b"x" * 498_000, b"x" * 500_000, r"whose limit is 500000"),
         *[
@@ -191,7 +191,7 @@ def test_another_setting_that_cannot_be_read_leaves_the_limit_on(
 
 
 def test_an_option_that_is_no_number_is_named(db: sqlite3.Connection) -> None:
-    with pytest.raises(ConfigError, match="option message_bytes is a number of bytes, not '1MB'"):
+    with pytest.raises(ConfigError, match="option message_bytes must be a number of bytes, not '1MB'"):
         Service("shop", broker=f"{BUS}?message_bytes=1MB").outbox.add(db, b"x" * 300_000, type="t")
 
 

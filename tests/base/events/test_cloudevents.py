@@ -219,7 +219,7 @@ class TestReadingBinary:
     def test_a_missing_or_minor_specversion_is_read_and_another_major_one_is_refused(self) -> None:
         assert from_record(record(MINIMAL[1:])).id == "m1"
         assert from_record(record([("ce_specversion", b"1.9"), *MINIMAL[1:]])).id == "m1"
-        with pytest.raises(Undecodable, match=r"'0\.3' is not understood"):
+        with pytest.raises(Undecodable, match=r"'0\.3' is not supported"):
             from_record(record([("ce_specversion", b"0.3"), *MINIMAL[1:]]))
 
     @given(st.lists(st.tuples(st.text(max_size=20), st.binary(max_size=20))), st.none() | st.binary())
@@ -300,14 +300,14 @@ class TestReadingStructured:
             (b"[" * 50_000, "broken"),
             (b'{"id":NaN}', "broken"),
             (b'{"id":"\xff"}', "broken"),
-            ({**EVENT, "data": 1, "data_base64": ""}, "exclude each other"),
+            ({**EVENT, "data": 1, "data_base64": ""}, "cannot be used together"),
             ({**EVENT, "data_base64": "@@@"}, "broken"),
             ({**EVENT, "data_base64": 5}, "broken"),
             ({**EVENT, "subject": "a\0"}, "control characters"),
-            ({**EVENT, "subject": {}}, "neither text"),
+            ({**EVENT, "subject": {}}, "must be a string, an integer or a boolean"),
             ({**EVENT, "subject": "\ud800"}, "broken"),
-            ({**EVENT, "subject": 1.5}, "neither text"),
-            ({**EVENT, "specversion": "0.3"}, "is not understood"),
+            ({**EVENT, "subject": 1.5}, "must be a string, an integer or a boolean"),
+            ({**EVENT, "specversion": "0.3"}, "is not supported"),
             ({**EVENT, "source": ""}, "no CloudEvents source"),
             ({**EVENT, "type": None}, "no CloudEvents type"),
         ],
@@ -327,8 +327,8 @@ class TestReadingStructured:
         ("content_type", "problem"),
         [
             ("application/cloudevents-batch+json", "batch mode is not accepted"),
-            ("application/cloudevents+avro", r"\+avro' is not understood"),
-            ("Application/CloudEvents", "not understood"),
+            ("application/cloudevents+avro", r"\+avro' is not supported"),
+            ("Application/CloudEvents", "not supported"),
         ],
     )
     def test_other_formats_are_refused_clearly(self, content_type: str, problem: str) -> None:

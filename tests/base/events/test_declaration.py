@@ -39,14 +39,14 @@ def test_a_parents_mark_does_not_count() -> None:
         more: int = 0
 
     assert find_event_type(Child) is None
-    with pytest.raises(ConfigError, match=r"Child is no event: put @event\('type.name'\) above it"):
+    with pytest.raises(ConfigError, match=r"Child is not an event: decorate it with @event\('type.name'\)"):
         describe(Child)
     marked = event("order.created.extended", key="order_id")(Child)
     assert (describe(marked).type, describe(Created).type) == ("order.created.extended", "order.created")
 
 
 def test_event_below_dataclass_is_refused_where_it_stands() -> None:
-    with pytest.raises(ConfigError, match="stands above @dataclass"):
+    with pytest.raises(ConfigError, match="must be placed above @dataclass"):
 
         @dataclass
         @event("wrong")
@@ -61,7 +61,7 @@ def test_a_class_made_anew_above_the_mark_is_found_when_it_is_used() -> None:
         x: int
 
     again = dataclass(slots=True)(Twice)
-    with pytest.raises(ConfigError, match="stands above @dataclass, not below it"):
+    with pytest.raises(ConfigError, match="must be placed above @dataclass, not below it"):
         describe(again)
 
 
@@ -69,12 +69,12 @@ def test_a_class_made_anew_above_the_mark_is_found_when_it_is_used() -> None:
 def test_other_classes_are_no_events(cls: Any) -> None:
     with pytest.raises(ConfigError):
         event("x")(cls)
-    with pytest.raises(ConfigError, match="is no event"):
+    with pytest.raises(ConfigError, match="is not an event"):
         describe(cls)
 
 
 def test_describe_of_something_that_is_no_class() -> None:
-    with pytest.raises(ConfigError, match="is no event"):
+    with pytest.raises(ConfigError, match="is not an event"):
         describe("order.created")  # type: ignore[arg-type]
 
 
@@ -128,7 +128,7 @@ def test_the_key_may_be_a_property_a_method_of_the_class_or_a_function() -> None
 
 
 def test_the_unknown_key_is_named_with_what_there_is() -> None:
-    with pytest.raises(ConfigError, match=r"key='orderid' is no attribute of .*; it has order_id, amount"):
+    with pytest.raises(ConfigError, match=r"key='orderid' is not an attribute of .*; it has order_id, amount"):
 
         @event("x", key="orderid")
         @dataclass

@@ -78,7 +78,7 @@ def test_without_the_field_or_a_value_there_is_no_id() -> None:
     ],
 )
 def test_what_is_no_json_object_is_undecodable(value: bytes) -> None:
-    with pytest.raises(Undecodable, match=r"legacy\.shipments:1:42 is no JSON object") as problem:
+    with pytest.raises(Undecodable, match=r"legacy\.shipments:1:42 is not a JSON object") as problem:
         SHIPMENT.message(record(value))
     assert problem.value.reason == "undecodable"
 
@@ -110,7 +110,7 @@ def test_a_function_sees_the_message() -> None:
     with pytest.raises(Undecodable, match=r"the id rule <lambda> raised KeyError\('id'\)") as problem:
         rule.message(record(b"x"))
     assert problem.value.reason == "no_id"
-    with pytest.raises(Undecodable, match="gives no id"):
+    with pytest.raises(Undecodable, match="did not return a valid id"):
         ForeignJson(type="t", id=lambda m: None).message(record(b"x"))  # type: ignore[arg-type, return-value]
 
 

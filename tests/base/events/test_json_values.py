@@ -140,48 +140,48 @@ def test_moments_are_exact(moment: datetime) -> None:
 
 
 REFUSED: list[tuple[str, Any, str]] = [
-    ("text", 5, "str is declared, got int"),
+    ("text", 5, "expected str, got int"),
     ("text", "\ud800", "lone surrogate"),
-    ("text", Colour.RED, "str is declared"),
-    ("number", "5", "int is declared, got str"),
-    ("number", True, "int is declared, got bool"),
-    ("number", 5.0, "int is declared, got float"),
+    ("text", Colour.RED, "expected str"),
+    ("number", "5", "expected int, got str"),
+    ("number", True, "expected int, got bool"),
+    ("number", 5.0, "expected int, got float"),
     ("number", 2**64, "more than 64 bits"),
     ("number", -(2**63) - 1, "more than 64 bits"),
     ("ratio", float("nan"), "NaN"),
     ("ratio", float("-inf"), "infinity"),
     ("ratio", 2**53 + 1, "cannot hold exactly"),
-    ("ratio", "1", "float is declared"),
-    ("flag", 1, "bool is declared"),
-    ("money", 1.10, "Decimal is declared, got float"),
-    ("money", 1, "Decimal is declared, got int"),
-    ("money", "1.10", "Decimal is declared, got str"),
+    ("ratio", "1", "expected float"),
+    ("flag", 1, "expected bool"),
+    ("money", 1.10, "expected Decimal, got float"),
+    ("money", 1, "expected Decimal, got int"),
+    ("money", "1.10", "expected Decimal, got str"),
     ("money", Decimal("NaN"), "NaN"),
     ("money", Decimal("Infinity"), "infinity"),
-    ("ident", str(UUID(int=1)), "UUID is declared"),
+    ("ident", str(UUID(int=1)), "expected UUID"),
     ("moment", datetime(2026, 1, 1), "without a time zone"),
     ("moment", datetime(1880, 1, 1, tzinfo=timezone(timedelta(seconds=1172))), "offset with seconds"),
-    ("moment", "2026-01-01T00:00:00Z", "datetime is declared"),
-    ("day", datetime(2026, 1, 1, tzinfo=UTC), "date is declared"),
+    ("moment", "2026-01-01T00:00:00Z", "expected datetime"),
+    ("day", datetime(2026, 1, 1, tzinfo=UTC), "expected date"),
     ("hour", time(1, tzinfo=ZoneInfo("Europe/Madrid")), "no offset without a date"),
-    ("blob", "x", "bytes is declared"),
-    ("blob", bytearray(b"x"), "bytes is declared"),
-    ("span", 5, "timedelta is declared"),
-    ("colour", "red", "Colour is declared"),
-    ("kind", "c", "is none of"),
-    ("kind", 3.0, "is none of"),
-    ("maybe", 5, "str is declared"),
-    ("lines", None, "list is declared"),
-    ("lines", "abc", "list is declared"),
-    ("lines", {"a": 1}, "list is declared"),
-    ("fixed", (1,), "has 1 items, 2 are declared"),
-    ("tags", {"x"}, "frozenset is declared"),
-    ("named", [("a", Decimal(1))], "dict is declared"),
-    ("point", (1, 2), "Point is declared"),
-    ("loose", Decimal("1.1"), "under Any would arrive as something else"),
-    ("loose", (1, 2), "under Any"),
-    ("loose", {1: 2}, "names are text"),
-    ("inner", Line("a", Decimal(1)), "Everything is declared"),
+    ("blob", "x", "expected bytes"),
+    ("blob", bytearray(b"x"), "expected bytes"),
+    ("span", 5, "expected timedelta"),
+    ("colour", "red", "expected Colour"),
+    ("kind", "c", "is not one of"),
+    ("kind", 3.0, "is not one of"),
+    ("maybe", 5, "expected str"),
+    ("lines", None, "expected list"),
+    ("lines", "abc", "expected list"),
+    ("lines", {"a": 1}, "expected list"),
+    ("fixed", (1,), "has 1 items, but 2 are declared"),
+    ("tags", {"x"}, "expected frozenset"),
+    ("named", [("a", Decimal(1))], "expected dict"),
+    ("point", (1, 2), "expected Point"),
+    ("loose", Decimal("1.1"), "of type Any would be decoded as a different type"),
+    ("loose", (1, 2), "of type Any"),
+    ("loose", {1: 2}, "keys must be strings"),
+    ("inner", Line("a", Decimal(1)), "expected Everything"),
 ]
 
 
@@ -225,7 +225,7 @@ def test_a_subclass_is_no_substitute() -> None:
     class Special(Line):
         extra: int = 1
 
-    with pytest.raises(InvalidEvent, match=r"lines\[0\]: Line is declared, got Special"):
+    with pytest.raises(InvalidEvent, match=r"lines\[0\]: expected Line, got Special"):
         encode(everything(lines=[Special("a", Decimal(1))]))
 
 
@@ -333,12 +333,12 @@ def test_dicts_write_exact_values_in_their_json_form() -> None:
     ("body", "place"),
     [
         ({"a": {"b": [float("nan")]}}, "body.a.b[0]: NaN"),
-        ({"a": "\ud800"}, "body.a: a lone surrogate"),
-        ({"k\ud800": 1}, "body.'k\\\\ud800': a lone surrogate"),
-        ({1: 2}, "body: the name 1 is of type int"),
+        ({"a": "\ud800"}, "body.a: the string contains a lone surrogate"),
+        ({"k\ud800": 1}, "body.'k\\\\ud800': the string contains a lone surrogate"),
+        ({1: 2}, "body: the key 1 is of type int"),
         ({"a": datetime(2026, 1, 1)}, "body.a: a datetime without"),
-        ({"a": object()}, "body.a: object has no JSON form"),
-        ({"a": {1, 2}}, "body.a: set has no JSON form"),
+        ({"a": object()}, "body.a: object cannot be encoded as JSON"),
+        ({"a": {1, 2}}, "body.a: set cannot be encoded as JSON"),
         ({"a": 2**64}, "body.a: an integer of more than 64 bits"),
         ({"a": Decimal("sNaN")}, "body.a: NaN"),
         ([[float("inf")]], r"body\[0\]\[0\]: NaN"),
@@ -369,7 +369,7 @@ def test_bounds_that_only_a_reader_checks_are_checked_before_writing() -> None:
         n: Annotated[int, msgspec.Meta(ge=1)]
 
     assert encode(Bounded(1)) == b'{"n":1}'
-    with pytest.raises(InvalidEvent, match=r"Bounded: no reader would accept it: .*>= 1.*\$\.n"):
+    with pytest.raises(InvalidEvent, match=r"Bounded: consumers could not decode the event: .*>= 1.*\$\.n"):
         encode(Bounded(0))
 
 
@@ -389,7 +389,7 @@ def test_structs_with_renamed_and_tagged_fields_survive() -> None:
     for owner in (Owner(Cat(9)), Owner(Dog("rex")), Owner(Dog())):
         codec = codec_for(Owner)
         assert codec.decode(codec.encode(owner)) == owner
-    with pytest.raises(InvalidEvent, match=r"Owner\.pet\.lives_left: int is declared"):
+    with pytest.raises(InvalidEvent, match=r"Owner\.pet\.lives_left: expected int"):
         encode(Owner(Cat("9")))  # type: ignore[arg-type]
 
 
@@ -414,7 +414,7 @@ def test_codecs_of_other_types() -> None:
     ]:
         codec = codec_for(kind)
         assert codec.decode(codec.encode(value)) == value
-    with pytest.raises(InvalidEvent, match="int is declared"):
+    with pytest.raises(InvalidEvent, match="expected int"):
         codec_for(Box[int]).encode(Box("3"))
 
 
@@ -517,7 +517,7 @@ def test_fields_that_json_cannot_carry_are_named_at_first_use() -> None:
         a: str | UUID
 
     WithStrange.__annotations__["a"], WithModel.__annotations__["a"] = list[Strange], Model
-    with pytest.raises(ConfigError, match=r"field a\[\]: .*Strange cannot be carried"):
+    with pytest.raises(ConfigError, match=r"field a\[\]: .*Strange cannot be serialized"):
         encode(WithStrange([]))
     with pytest.raises(ConfigError, match="make the event itself a pydantic model"):
         encode(WithModel(Model(x=1)))
@@ -530,7 +530,7 @@ def test_annotations_that_cannot_be_resolved_are_a_configuration_error() -> None
     class Lost:
         a: Nowhere  # type: ignore[name-defined] # noqa: F821
 
-    with pytest.raises(ConfigError, match=r"Lost cannot be carried as JSON: .*Nowhere"):
+    with pytest.raises(ConfigError, match=r"Lost cannot be encoded as JSON: .*Nowhere"):
         encode(Lost(1))
 
 
@@ -578,7 +578,7 @@ def test_a_number_is_still_accepted_as_the_key_of_an_untyped_dict() -> None:
 
 @pytest.mark.parametrize(("kind", "name"), [(bool, True), (int | None, None), (tuple[int, int], (1, 2))])
 def test_a_key_that_no_reader_could_read_is_refused(kind: Any, name: Any) -> None:
-    with pytest.raises(InvalidEvent, match="JSON's names are text"):
+    with pytest.raises(InvalidEvent, match="JSON object keys are strings"):
         codec_for(dict[kind, str]).encode({name: "a"})  # type: ignore[arg-type]
 
 

@@ -111,7 +111,7 @@ class TestBodies:
 
     @pytest.mark.parametrize("body", [b"x", {"a": 1}, Unmarked()])
     def test_what_names_no_type_needs_one(self, body: object) -> None:
-        with pytest.raises(InvalidEvent, match="type= is needed"):
+        with pytest.raises(InvalidEvent, match="type= is required"):
             make(body)
 
     @pytest.mark.parametrize("thing", [None, "text", 5, 1.5, object(), Created, dict, {1, 2}, (1,)])
@@ -143,15 +143,15 @@ class TestBodies:
         assert make(b"", type="x").body == b""
 
     def test_a_tombstone_needs_a_key_and_an_event_type(self) -> None:
-        with pytest.raises(MissingKey, match="which key is gone"):
+        with pytest.raises(MissingKey, match="needs the key of the deleted entity"):
             make(Tombstone("x", key=None))  # type: ignore[arg-type]
-        with pytest.raises(ConfigError, match="is no event"):
+        with pytest.raises(ConfigError, match="is not an event"):
             make(Tombstone(Unmarked, key="1"))
-        with pytest.raises(InvalidEvent, match="type is a str"):
+        with pytest.raises(InvalidEvent, match="type must be a str"):
             make(Tombstone(5, key="1"))  # type: ignore[arg-type]
 
     def test_a_wrong_field_is_named(self) -> None:
-        with pytest.raises(InvalidEvent, match=r"Plain\.a: int is declared, got str"):
+        with pytest.raises(InvalidEvent, match=r"Plain\.a: expected int, got str"):
             make(Plain("1"))  # type: ignore[arg-type]
 
 
@@ -219,7 +219,7 @@ class TestText:
 
     @pytest.mark.parametrize("field", ["id", "type", "subject", "correlation_id", "content_type"])
     def test_other_things_are_no_text(self, field: str) -> None:
-        with pytest.raises(InvalidEvent, match=rf"^{field} is a str, got bytes"):
+        with pytest.raises(InvalidEvent, match=rf"^{field} must be a str, got bytes"):
             make(**{field: b"x"})
 
     @pytest.mark.parametrize("field", ["id", "type", "content_type"])
@@ -242,7 +242,7 @@ class TestText:
         assert made.body == f'{{"name":"{tongue}","note":"{tongue}\\u0000"}}'.encode()
 
     def test_a_surrogate_in_the_body_is_named(self) -> None:
-        with pytest.raises(InvalidEvent, match=r"Created\.note: a lone surrogate"):
+        with pytest.raises(InvalidEvent, match=r"Created\.note: the string contains a lone surrogate"):
             make(Created(UUID(int=1), "\ud800"))
 
     @pytest.mark.parametrize("source", ["", "a\0", "x" * 256])
@@ -270,7 +270,7 @@ class TestTopicsAndVersions:
 class TestHeaders:
     @pytest.mark.parametrize("name", ["ce_id", "ce_x", "CE_Type", "content-type", "Content-Type"])
     def test_the_envelopes_own_names_are_refused(self, name: str) -> None:
-        with pytest.raises(InvalidEvent, match="is the envelope's own"):
+        with pytest.raises(InvalidEvent, match="is reserved for the envelope"):
             make(headers=[(name, b"x")])
 
     @pytest.mark.parametrize("name", ["", "a\0", "\ud800", "x" * 256, "a\nb"])
@@ -291,12 +291,12 @@ class TestHeaders:
     def test_repeated_names_are_refused_only_where_the_broker_cannot_carry_them(self) -> None:
         twice = [("a", b"1"), ("b", b"2"), ("a", b"3")]
         assert make(headers=twice).headers == twice
-        with pytest.raises(InvalidEvent, match="'a' stands twice"):
+        with pytest.raises(InvalidEvent, match="'a' appears twice"):
             make(headers=twice, repeated_headers=False)
 
     def test_what_is_no_pair_is_said(self) -> None:
         for wrong in (["ab", "c"], [("a",)], [5]):
-            with pytest.raises(InvalidEvent, match=r"headers are pairs \(name, bytes\)"):
+            with pytest.raises(InvalidEvent, match=r"headers must be \(name, bytes\) pairs"):
                 make(headers=wrong)
 
 
@@ -359,9 +359,9 @@ class TestDue:
 
     def test_wrong_kinds_and_both_at_once(self) -> None:
         for wrong in ({"delay": 5}, {"deliver_at": "2027-01-01"}):
-            with pytest.raises(InvalidEvent, match=r"is a (timedelta|datetime), got (int|str)"):
+            with pytest.raises(InvalidEvent, match=r"must be a (timedelta|datetime), got (int|str)"):
                 make(**wrong)
-        with pytest.raises(InvalidEvent, match="exclude each other"):
+        with pytest.raises(InvalidEvent, match="cannot be used together"):
             make(delay=timedelta(1), deliver_at=datetime.now(UTC))
 
 

@@ -35,7 +35,7 @@ def test_a_raw_event_is_decoded_to_the_same_bytes_and_class() -> None:
 
 
 def test_plain_bytes_still_need_a_type() -> None:
-    with pytest.raises(InvalidEvent, match="type= is needed"):
+    with pytest.raises(InvalidEvent, match="type= is required"):
         outbox_row(BODY, source="s", default_topic="t")
 
 
@@ -43,12 +43,12 @@ def test_an_undeclared_subclass_needs_a_type() -> None:
     class Other(bytes):
         pass
 
-    with pytest.raises(InvalidEvent, match="type= is needed"):
+    with pytest.raises(InvalidEvent, match="type= is required"):
         outbox_row(Other(BODY), source="s", default_topic="t")
 
 
 def test_a_key_attribute_must_exist() -> None:
-    with pytest.raises(ConfigError, match="key='order_id' is no attribute"):
+    with pytest.raises(ConfigError, match="key='order_id' is not an attribute"):
 
         @event("x", key="order_id")
         class X(bytes):

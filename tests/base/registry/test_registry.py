@@ -289,7 +289,7 @@ def test_what_a_format_cannot_carry_is_refused(codec: Any, kind: Any, value: Any
 
 def test_a_value_that_would_change_is_refused() -> None:
     cls = event("x", codec=describe(paid("protobuf", "t")).codec)(make_dataclass("E", [("order", str | None)]))
-    with pytest.raises(InvalidEvent, match=r"E\.order: would not arrive as it is"):
+    with pytest.raises(InvalidEvent, match=r"E\.order: the value would change when it is encoded and decoded"):
         outbox_row(cls(None), source="s", default_topic="t")
 
 

@@ -152,7 +152,7 @@ def test_a_cursor_from_before_the_cut_of_sqlite_says_why_it_fails_and_can_be_clo
     driver = sqlite3.connect(":memory:", factory=GuardedSqliteConnection)
     with closing(driver.execute("values (1), (2)")) as cursor:
         driver.cut()
-        with pytest.raises(StoreUnavailable, match="given up"):
+        with pytest.raises(StoreUnavailable, match="has abandoned the connection"):
             use(cursor)
 
 

@@ -225,10 +225,13 @@ def test_an_event_needs_a_cause_of_this_call(desk: Desk) -> None:
     desk.declare_batch(handler)
     assert desk.deliver(desk.record("1")) == ["processed"]
     assert "cause" in said[0]
-    assert said[1].startswith("InvalidEvent: cause: this Placed is none of this call's events")
+    assert said[1].startswith("InvalidEvent: cause: this Placed is neither one of this batch's events")
     assert said[2].startswith("InvalidEvent: cause: this NoneType")
     assert [text.partition(" ")[0] for text in said[3:6]] == ["EffectNotAllowed:"] * 3
-    assert said[6] == "AttributeError: a batch handler has ctx.messages, in the order of its events"
+    assert (
+        said[6]
+        == "AttributeError: a batch handler has no ctx.message; use ctx.messages, which is in the same order as the events"
+    )
     assert said[7] == "AttributeError: BatchContext has no 'nothing'"
     assert "ctx.emit(event, cause=...)" in said[8]
 

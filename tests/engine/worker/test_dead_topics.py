@@ -224,7 +224,7 @@ def test_a_consumer_does_not_read_its_own_dead_letters(desk: Desk) -> None:
     run = Run(desk, MemoryBroker("memory://own"))
     with pytest.raises(ConfigError, match="reads its own dead letters"):
         run.stop()
-    with pytest.raises(ConfigError, match="no topic's name"):
+    with pytest.raises(ConfigError, match="not a valid topic name"):
         Service("shop").consumer("stock", dead_letter_topic="no topic")
 
 

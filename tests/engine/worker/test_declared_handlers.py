@@ -45,8 +45,8 @@ def of_one(thing: Thing, ctx: Context[Any]) -> None: ...
     ("handler", "says"),
     [
         (with_yield, "contains a yield"),
-        (swapped, "the event comes first"),
-        (swapped_in_text, "the event comes first"),
+        (swapped, "the event must be the first parameter"),
+        (swapped_in_text, "the event must be the first parameter"),
         (nothing, "takes (event) or (event, ctx)"),
     ],
 )
@@ -67,9 +67,9 @@ def test_a_decorator_without_its_event_is_refused() -> None:
 @pytest.mark.parametrize(
     ("handler", "batch", "says"),
     [
-        (of_one, True, "with batch=True its ctx is a BatchContext, not a Context"),
-        (of_many, False, "with batch=False its ctx is a Context, not a BatchContext"),
-        (of_many_in_text, False, "its ctx is a AsyncContext, not a AsyncBatchContext"),
+        (of_one, True, "with batch=True ctx must be annotated as BatchContext, not Context"),
+        (of_many, False, "with batch=False ctx must be annotated as Context, not BatchContext"),
+        (of_many_in_text, False, "ctx must be annotated as AsyncContext, not AsyncBatchContext"),
         (nothing, True, "takes (events) or (events, ctx)"),
     ],
 )
@@ -82,7 +82,7 @@ def test_a_context_of_the_other_kind_is_refused(handler: Callable[..., Any], bat
 
 
 def test_effects_and_batches_exclude_each_other() -> None:
-    with pytest.raises(ConfigError, match="an outside call is kept per message"):
+    with pytest.raises(ConfigError, match="external calls are recorded per message"):
         Service("things").consumer("stock").handle(Thing, effects=True, batch=True)  # type: ignore[call-overload]
 
 
@@ -124,8 +124,8 @@ SLIPS: dict[str, Callable[[], object]] = {
     r"a handler takes \(event\)": lambda: shop().consumer("c").handle(Thing)(lambda thing, ctx, more: None),
     r"a job takes \(\), \(run\) or": lambda: shop().job("j", every=HOURLY)(lambda a, b, c: None),
     r"a job takes": lambda: shop().job("j", every=HOURLY)(lambda *args: None),
-    r"the run comes first": lambda: shop().job("j", every=HOURLY)(swapped),
-    r"effects=True needs \(run, ctx\)": lambda: shop().job("j", every=HOURLY, effects=True)(nothing),
+    r"the run must be the first parameter": lambda: shop().job("j", every=HOURLY)(swapped),
+    r"effects=True needs the parameters \(run, ctx\)": lambda: shop().job("j", every=HOURLY, effects=True)(nothing),
     r"middleware .* \(event, ctx, call_next\)": lambda: shop(middleware=[lambda event, call_next: None]),
     r"middleware .* contains a yield": lambda: shop(middleware=[around]),
     r"middleware 'shop.timing' is not a function": lambda: shop(middleware=["shop.timing"]),

@@ -54,5 +54,5 @@ def test_the_child_of_a_handler_that_forks_is_no_second_worker(
     out, err = ((outputs(store.url) / f"{how},{kind}.{name}").read_text() for name in ("out", "err"))
     effects = ["1", "1", "2", "2"] if kind == "sync" else []
     assert out == f"{['processed'] * 2} {[code] * 2} {effects}\n", err
-    assert ("open one of its own there" in err) == (how == "use the connection")
+    assert ("open a new connection in that process" in err) == (how == "use the connection")
     assert ("ValueError: of the child" in err) == (how == "raise")

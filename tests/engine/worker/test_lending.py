@@ -327,7 +327,7 @@ def test_a_connection_that_was_kept_is_refused(process: Process, waits: Waits, m
     errors: list[str] = []
 
     def use() -> None:
-        with pytest.raises(EffectNotAllowed, match="kept from an earlier run") as raised:
+        with pytest.raises(EffectNotAllowed, match="kept from an earlier handler call") as raised:
             kept[0].execute("select 1")
         errors.append(str(raised.value))
 

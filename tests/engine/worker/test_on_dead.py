@@ -471,7 +471,7 @@ def test_a_crash_within_an_outside_call_rules_it_out(desk: Desk) -> None:
 
     failures = declare(desk, handler, effects=True)
     count_deaths(desk)
-    assert (reports(desk), failures) == ([("worker_lost", "skipped", "the outside call 'charge' may have happened")], [])
+    assert (reports(desk), failures) == ([("worker_lost", "skipped", "the external call 'charge' may have happened")], [])
 
 
 def test_it_is_called_once_an_operator_has_ruled_the_outside_call_out(desk: Desk) -> None:
@@ -489,7 +489,7 @@ def test_an_operators_repeat_does_not_rule_the_outside_call_out(desk: Desk, repe
     desk.deliver(desk.record("1"))
     repair(desk, redrive, OPERATOR, {"charge": UnknownEffectDecision("charge", "repeat")})
     desk.retry_keys()
-    assert (reports(desk)[0][1:], failures) == (("skipped", "the outside call 'charge' may have happened"), [])
+    assert (reports(desk)[0][1:], failures) == (("skipped", "the external call 'charge' may have happened"), [])
     repair(desk, redrive, OPERATOR, {"charge": UnknownEffectDecision("charge", "not-done")})
     desk.retry_keys()
     assert reports(desk) == [("permanent", "done", "")]

@@ -277,7 +277,7 @@ def test_a_killed_worker_does_not_prevent_a_reset(desk):
 
 
 def test_options_in_the_url_are_explained(desk):
-    with pytest.raises(StoreUnavailable, match=r"passes no options on.*alter role"):
+    with pytest.raises(StoreUnavailable, match=r"does not forward startup options.*alter role"):
         open_store(f"{desk.store.url}?options=-c%20role%3Dshop").connect()
 
 

@@ -383,7 +383,7 @@ def test_operators_see_a_queue_and_cannot_move_in_it(broker: Broker, channel: An
     ("options", "way_out"),
     [
         ({"topic": "mails", "ordered": False}, "topic='queue:NAME'"),
-        ({"topic": ["queue:mails", "mails"], "ordered": False}, "a consumer for each kind"),
+        ({"topic": ["queue:mails", "mails"], "ordered": False}, "one consumer for the queues and another"),
         ({"topic": "queue:mails", "ordered": False, "at_most_once": True}, "no positions"),
         ({"topic": "queue:mails", "ordered": False, "start": datetime(2026, 1, 1, tzinfo=UTC)}, "no positions"),
         ({"topic": "queue:mails", "ordered": False, "format": ForeignJson(id=ForeignJson.POSITION, type="t")}, "BODY_HASH"),
@@ -411,7 +411,7 @@ def test_a_second_consumer_of_a_queue_is_refused() -> None:
     service = Service("shop")
     service.consumer("mails", topic=["queue:mails", "queue:letters"], ordered=False)
     service.consumer("calls", topic="queue:calls", ordered=False)
-    with pytest.raises(ConfigError, match=r"shop\.mails and shop\.sms read 'queue:mails'.* a second queue"):
+    with pytest.raises(ConfigError, match=r"shop\.mails and shop\.sms both read 'queue:mails'.* a second queue"):
         service.consumer("sms", topic="queue:mails", ordered=False)
 
 

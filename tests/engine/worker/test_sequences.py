@@ -184,7 +184,7 @@ def test_declarations_that_could_not_keep_the_order_are_refused() -> None:
     with pytest.raises(ConfigError, match="use gap='wait'"):
         consumer.handle(Changed, effects=True)(lambda _, ctx: None)
     consumer.handle(Changed)(lambda _: None)
-    with pytest.raises(ConfigError, match="would be one entity"):
+    with pytest.raises(ConfigError, match="would count as the same entity"):
         consumer.handle(event("card", key="card", sequence="version")(card))(lambda _: None)
 
 

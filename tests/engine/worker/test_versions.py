@@ -87,7 +87,7 @@ def test_a_tombstone_reaches_old_and_new_consumers(desk: Desk, known: Any) -> No
         (lambda old: 1 / 0, "raised ZeroDivisionError"),
         (lambda old: None, "returned a NoneType"),
         (lambda old: [old, old], "returned a list"),
-        (None, "the oldest that this consumer reads is 2"),
+        (None, "the oldest version that this consumer can read is 2"),
         (lambda old: asyncio.sleep(0), "is asynchronous"),
     ],
 )

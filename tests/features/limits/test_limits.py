@@ -164,12 +164,12 @@ def test_what_cannot_work_is_refused():
     service, hourly = Service("shop"), Limit("api", rate="1/h")
     with pytest.raises(ConfigError, match="at_most_once"):
         service.consumer("a", at_most_once=True, limit=hourly).handle(Placed)(lambda event: None)
-    with pytest.raises(ConfigError, match="'tenant' is no attribute of Placed"):
+    with pytest.raises(ConfigError, match="'tenant' is not an attribute of Placed"):
         service.consumer("b").handle(Placed, limit=Limit("t", running=1, by="tenant"))(lambda event: None)
-    with pytest.raises(ConfigError, match="is no Limit"):
+    with pytest.raises(ConfigError, match="is not a Limit"):
         service.consumer("c", limit="100/s")
     service.consumer("d", limit=Limit("api", rate="2/h"))
-    with pytest.raises(ConfigError, match=r"api is 1/h at shop\.a, and 2/h at shop\.d"):
+    with pytest.raises(ConfigError, match=r"api is 1/h in shop\.a, but 2/h in shop\.d"):
         check_receivers([service])
 
 

@@ -270,7 +270,7 @@ def test_a_failing_by_is_logged_and_kills_no_message(desk, caplog):
 
 
 def test_a_by_that_the_event_lacks_is_refused(desk):
-    with pytest.raises(ConfigError, match=r"Retry\(by='tenant'\) is no attribute of Placed"):
+    with pytest.raises(ConfigError, match=r"Retry\(by='tenant'\) is not an attribute of Placed"):
         Shop(desk, retry=Retry(by="tenant"))
 
 

@@ -141,7 +141,7 @@ def test_each_failure_is_answered_and_so_is_its_copy(pair: Pair) -> None:
 
     pair.serve(double)
     assert [pair.failure(n).reason for n in (1, 2, 3)] == ["stolen", "handler_error", "no_reply"]
-    assert "ctx.reply twice" in str(pair.failure(2))
+    assert "ctx.reply was called twice" in str(pair.failure(2))
     assert pair.replies()[::2] == pair.replies()[1::2]
 
 
@@ -278,7 +278,7 @@ def test_stray_requests_and_replies_harm_no_caller(pair: Pair, caplog: pytest.Lo
     ("effects", "inner", "id", "said"),
     [
         (False, Check(1), "i", "transaction open"),
-        (True, Check(1), None, "give ask an id="),
+        (True, Check(1), None, "pass ask an id="),
         (True, Double(1), "i", "no free thread"),
         (True, Check(0), "i", "no free thread"),
         (True, Check(1), "i", ""),
@@ -358,8 +358,8 @@ def test_a_unit_test_sees_the_reply() -> None:
     ("wrong", "said"),
     [
         (lambda s: s.consumer("c").handle(Check)(lambda request: None), "whose receiver is caller"),
-        (lambda s: s.consumer("c", inbox=False).handle(Double)(lambda request: None), "stored reply"),
-        (lambda s: s.consumer("c").handle(Double, batch=True)(lambda requests: None), "stored reply"),
+        (lambda s: s.consumer("c", inbox=False).handle(Double)(lambda request: None), "reply must be stored"),
+        (lambda s: s.consumer("c").handle(Double, batch=True)(lambda requests: None), "reply must be stored"),
         (lambda s: s.ask(Doubled(1), reply=Doubled, timeout_s=1), "@command"),
         (lambda s: s.ask(Double(1), reply=Doubled, timeout_s=float("nan")), "out of range"),
         (lambda s: Service("mute").ask(Double(1), reply=Doubled, timeout_s=1), "replies='mute.replies'"),

@@ -25,7 +25,7 @@ from tests.engine.worker.test_on_dead import ONCE, OPERATOR, declare, repair, re
 from tests.waiting import HANG_S, until
 
 ANSWER = EncodedReply("order.booked", 1, b'{"order":"o1"}')
-UNKNOWN = "the outside call '(ask) card' may have happened"
+UNKNOWN = "the external call '(ask) card' may have happened"
 
 
 @command("card.charge", receiver="payments")

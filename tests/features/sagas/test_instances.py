@@ -152,7 +152,7 @@ def test_state_that_is_no_field_is_logged_and_an_old_context_is_refused(world, c
     world.deploy(start=remember).add(Wanted("t"))
     assert "saga_state_not_stored" in caplog.text
     for call in (lambda s: s.emit(Ended("t", "late")), lambda s: s.abort()):
-        with pytest.raises(ConfigError, match="after its handler has returned"):
+        with pytest.raises(ConfigError, match="a handler that has already returned"):
             call(contexts[0])
 
 

@@ -149,9 +149,9 @@ def test_missing_tables_a_missing_broker_and_a_silent_server(tmp_path: Path, mon
         probes.broker("shop", f"redis://:secret@127.0.0.1:{nobody}")
         probes.servers["the slow one"] = lambda: None if answers.wait(HANG_S) else ""
         with probes.running(threading.Event()):
-            until(lambda: "the slow one does not answer" in probes.away())
+            until(lambda: "the slow one is not responding" in probes.away())
             answers.set()
-            broker = "the broker of shop does not answer"
+            broker = "the broker of shop is not responding"
             until(lambda: probes.away() == ["the database of shop needs `bothends schema apply`", broker], said=probes.away)
             apply(store)
             until(lambda: probes.away() == [broker])

@@ -116,7 +116,7 @@ def test_a_dead_loop_is_told_from_a_database_that_is_away(project: Project, pg_d
         running.until(
             lambda: (
                 curl(f"{url}/readyz")
-                == (503, "relay: the database of shop does not answer\nwork-0: the database of shop does not answer\n")
+                == (503, "relay: the database of shop is not responding\nwork-0: the database of shop is not responding\n")
             )
         )
         running.until(lambda: len(running.lines("probe_failed")) > 4 * LOOKS)

@@ -350,7 +350,7 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         publish(broker, numbered(topic, 0, 3))
         broker.set_position(group, RecordPosition(topic, 0, 1000))
         reader = CollectingTestConsumer(broker, group, topic)
-        with pytest.raises(PositionLost, match="beyond the log's end 3"):
+        with pytest.raises(PositionLost, match=r"beyond the end of the partition \(3\)"):
             until(lambda: reader.poll() != [], "the loss is reported")
         assert reader.records == []
         reader.close()
