@@ -52,7 +52,7 @@ super.users=User:ANONYMOUS
 
 
 def documented() -> list[AclBinding]:
-    page = (Path(__file__).parents[2] / "docs/how-to/kafka.md").read_text().partition("## ACLs")[2].partition("\n## ")[0]
+    page = (Path(__file__).parents[2] / "docs/reference/kafka.md").read_text().partition("## ACLs")[2].partition("\n## ")[0]
     granted = {
         (user, kind, right)
         for row, *cells in re.findall(r"^\| `(?:\w+ )?(\w+)[^|]*\|([^|]*)\|([^|]*)\|", page, re.MULTILINE)

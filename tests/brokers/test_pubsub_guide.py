@@ -15,7 +15,8 @@ def test_the_guide_is_true(pubsub_url: str, tmp_path: Path) -> None:
     with Reader(
         tmp_path, replace={"localhost:8085": address, "my-project": project}, environment={"NO_GCE_CHECK": "True"}
     ) as reader:
-        reader.read(blocks(ROOT / "docs/how-to/queues.md") + blocks(ROOT / "docs/how-to/pubsub.md"))
+        service = [block for block in blocks(ROOT / "docs/how-to/queues.md") if block.file]
+        reader.read(service + blocks(ROOT / "docs/reference/pubsub.md"))
     with closing(open_broker(f"pubsub://{address}/{project}?emulator=true")) as broker:
         assert broker.queues.state("shop.stock", "shop.events").name == "shop.stock~shop.events"
         broker.forget("shop.stock")

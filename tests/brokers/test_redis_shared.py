@@ -181,7 +181,7 @@ def test_a_server_without_the_command_for_its_time_takes_events(tmp_path: Path) 
 
 @contextmanager
 def documented_user(server: Server, folder: Path, *changes: str) -> Iterator[Broker]:
-    page = (Path(__file__).parents[2] / "docs/how-to/redis.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/reference/redis.md").read_text()
     [command] = re.findall(r"^(ACL SETUSER [^`]+)```", page, re.MULTILINE)
     server.client.execute_command(*command.split(), *changes)
     with closing(open_broker(server.url.replace("//", "//shop:secret@") + "/1")) as broker:

@@ -5,6 +5,7 @@ import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from itertools import islice
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -24,12 +25,21 @@ from tests.waiting import until
 
 def test_the_guide_is_true(servicebus_url: str, tmp_path: Path) -> None:
     prefix = f"doc{uuid.uuid4().hex[:10]}-"
-    replace = {"127.0.0.1:25690": urlsplit(servicebus_url).netloc.rpartition("@")[2], "shop.events": f"{prefix}shop.events"}
+    namespace, topic = Namespace(servicebus_url), f"{prefix}shop.events"
+    replace = {"127.0.0.1:25690": urlsplit(servicebus_url).netloc.rpartition("@")[2], "shop.events": topic}
     with closing(ServiceBusBroker(servicebus_url)) as broker, Reader(tmp_path, replace=replace, hide=[prefix]) as reader:
         try:
-            reader.read(blocks(ROOT / "docs/how-to/queues.md") + blocks(ROOT / "docs/how-to/service-bus.md"))
+            service = [block for block in blocks(ROOT / "docs/how-to/queues.md") if block.file]
+            setup, *example = blocks(ROOT / "docs/reference/service-bus.md")
+            reader.read([*service, setup])
+            with namespace.management() as admin:  # the other program's subscription, which the page describes in words
+                admin.create_subscription(topic, "mails")
+            reader.read(example)
+            with namespace.client(10) as client, client.get_subscription_receiver(topic, "mails") as receiver:
+                received = [(message.subject, message.session_id, str(message)) for message in islice(receiver, 2)]
+            assert ("order.placed", "17", '{"order_id":17,"sku":"brie"}') in received
         finally:
-            broker.delete_topic(f"{prefix}shop.events")
+            broker.delete_topic(topic)
 
 
 def test_the_loop_for_documents_stores_each_message_once(servicebus_url: str, tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Follows ``docs/how-to/sqs.md`` on the emulator."""
+"""Follows ``docs/how-to/queues.md``, and then ``docs/reference/sqs.md``, on the emulator."""
 
 import uuid
 from contextlib import closing
@@ -20,7 +20,7 @@ def test_the_guide_is_true(sqs_url: str, tmp_path: Path) -> None:
     environment = {"BOTHENDS_GROUP_PREFIX": prefix, "AWS_EC2_METADATA_DISABLED": "true"}
     with closing(open_broker(sqs_url)) as broker, Reader(tmp_path, replace=replace, environment=environment) as reader:
         try:
-            reader.read(blocks(ROOT / "docs/how-to/queues.md") + blocks(ROOT / "docs/how-to/sqs.md"))
+            reader.read(blocks(ROOT / "docs/how-to/queues.md") + blocks(ROOT / "docs/reference/sqs.md"))
         finally:
             broker.forget(f"{prefix}shop.stock")
             broker.delete_topic(f"{prefix}shop.events")

@@ -67,7 +67,7 @@ def test_a_url_for_a_replication_connection_is_refused(
 def test_the_page_removes_slots_and_publications_though_one_slot_on_record_is_gone(
     postgresql_url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    sql = [block.text for block in blocks(ROOT / "docs/how-to/read-the-log.md") if block.language == "sql"][-1]
+    sql = [block.text for block in blocks(ROOT / "docs/reference/relay.md") if block.language == "sql"][-1]
     with fresh_database(postgresql_url) as url:
         an_app(tmp_path, monkeypatch, "page_app", "Service('page', relay_source='message')")
         monkeypatch.setenv("BOTHENDS_DATABASE_URL", url)

@@ -30,7 +30,7 @@ from tests.wired import relay_hooks
 
 pytestmark = pytest.mark.needs("amqp")
 
-GUIDE = Path(__file__).parents[2] / "docs" / "how-to" / "rabbitmq.md"
+GUIDE = Path(__file__).parents[2] / "docs" / "reference" / "rabbitmq.md"
 [DOCUMENTED] = re.findall(r"^NAMES='(.*)'$", GUIDE.read_text().replace("shop", "(orders|inventory)"), re.MULTILINE)
 
 

@@ -19,10 +19,14 @@ ELSEWHERE = {
     "docs/how-to/celery.md": "tests/celery/test_guide.py",
     "docs/how-to/django.md": "tests/django/test_guide.py",
     "docs/how-to/django-tasks.md": "tests/django/test_tasks.py",
-    "docs/how-to/sqs.md": "tests/brokers/test_sqs_guide.py",
-    "docs/how-to/pubsub.md": "tests/brokers/test_pubsub_guide.py",
-    "docs/how-to/service-bus.md": "tests/brokers/test_servicebus_pages.py",
-    "docs/how-to/mqtt.md": "tests/brokers/test_mqtt_guide.py",
+    "docs/how-to/queues.md": "tests/brokers/test_sqs_guide.py",
+    "docs/reference/sqs.md": "tests/brokers/test_sqs_guide.py",
+    "docs/reference/pubsub.md": "tests/brokers/test_pubsub_guide.py",
+    "docs/reference/service-bus.md": "tests/brokers/test_servicebus_pages.py",
+    "docs/reference/mqtt.md": "tests/brokers/test_mqtt_guide.py",
+    "docs/reference/postgresql-broker.md": "tests/docs/test_pages_run.py",  # continues its guide
+    "docs/reference/rabbitmq.md": "tests/docs/test_pages_run.py",  # continues its guide
+    "docs/reference/redis.md": "tests/docs/test_pages_run.py",  # continues its guide
 }
 POSTGRESQL = (
     "postgresql://postgres@localhost/shop",
@@ -86,6 +90,23 @@ def test_the_page_is_true_on_servers(
     follow_on_servers(
         blocks(page), tmp_path, pg_database, kafka_url, amqp_url, redis_url, registry_url, topic_prefix, group_prefix
     )
+
+
+@pytest.mark.parametrize("name", ["postgresql-broker.md", "rabbitmq.md", "redis.md"])
+@pytest.mark.durable
+def test_the_reference_is_true_after_its_guide(
+    name: str,
+    tmp_path: Path,
+    pg_database: str,
+    kafka_url: str,
+    amqp_url: str,
+    redis_url: str,
+    registry_url: str,
+    topic_prefix: str,
+    group_prefix: str,
+) -> None:
+    both = blocks(ROOT / "docs/how-to" / name) + blocks(ROOT / "docs/reference" / name)
+    follow_on_servers(both, tmp_path, pg_database, kafka_url, amqp_url, redis_url, registry_url, topic_prefix, group_prefix)
 
 
 def follow_on_servers(

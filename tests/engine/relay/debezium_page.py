@@ -1,4 +1,4 @@
-"""Follows docs/how-to/debezium.md on one database."""
+"""Follows docs/reference/debezium.md on one database."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import psycopg
 
 from tests.docs.pages import ROOT, blocks
 
-BLOCKS = blocks(ROOT / "docs" / "how-to" / "debezium.md")
+BLOCKS = blocks(ROOT / "docs" / "reference" / "debezium.md")
 
 
 def slot_of(database: str) -> str:

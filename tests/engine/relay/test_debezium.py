@@ -1,4 +1,4 @@
-"""The SQL of docs/how-to/debezium.md, what ``add`` refuses for Debezium, and health. The test reads the slot in its place."""
+"""The SQL of docs/reference/debezium.md, what ``add`` refuses for Debezium, and health. The test itself reads the slot."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The real Debezium takes over from a relay and hands back, by the SQL and the settings of docs/how-to/debezium.md."""
+"""The real Debezium takes over from a relay and hands back, by the SQL and the settings of docs/reference/debezium.md."""
 
 from __future__ import annotations
 

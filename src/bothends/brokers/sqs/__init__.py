@@ -1,7 +1,7 @@
 """Amazon SNS and SQS: a FIFO topic for each topic, and a FIFO queue for each consumer and topic.
 
 The URL is ``sqs://?region=eu-west-1``, with boto3's own chain of credentials. ``sqs://KEY:SECRET@HOST:PORT`` names credentials
-and an endpoint. ``docs/how-to/sqs.md`` lists the options.
+and an endpoint. ``docs/reference/sqs.md`` lists the options.
 """
 
 from typing import Any
