@@ -171,7 +171,7 @@ def test_a_failed_call_is_recorded_and_raised() -> None:
 def test_a_name_twice_in_one_run_is_refused() -> None:
     ctx = context(effects={"charge": RECEIPT})
     ctx.once("charge", never_called, result=Receipt)
-    with pytest.raises(EffectNotAllowed, match="name of its own"):
+    with pytest.raises(EffectNotAllowed, match="its own name"):
         ctx.once("charge", never_called, result=Receipt)
 
 

@@ -210,9 +210,9 @@ class _HandlerContextRecorder:
         """Returns the result that the test planned for this effect, or ``_NOTHING``."""
         self._before_begin("once()")
         if not 0 < len(name) <= NAME_MAX:
-            raise EffectNotAllowed(f"an effect's name has 1 to {NAME_MAX} characters, not {len(name)}")
+            raise EffectNotAllowed(f"an effect's name must have 1 to {NAME_MAX} characters, not {len(name)}")
         if name in self.effects:
-            raise EffectNotAllowed(f"ctx.once({name!r}) twice in one run: each effect needs a name of its own")
+            raise EffectNotAllowed(f"ctx.once({name!r}) twice in one attempt: each effect needs its own name")
         assert self._planned is not None
         return self._planned.get(name, _NOTHING)
 
@@ -226,7 +226,7 @@ class _HandlerContextRecorder:
         """Encodes and decodes a result, so that the first run gets the same value as a later one would read from the
         database."""
         if value is NOT_DONE:
-            raise TypeError(f"the call of ctx.once({name!r}) returned NOT_DONE, which only if_unknown may")
+            raise TypeError(f"the call of ctx.once({name!r}) returned NOT_DONE, which only if_unknown may return")
         codec = codec_for(result)  # type: ignore[arg-type]
         stored = self.effects[name] = codec.decode(codec.encode(value))
         return stored
@@ -235,7 +235,7 @@ class _HandlerContextRecorder:
         if key is None:
             return effect_key(CONSUMER, self._message.source, self._message.id, name)
         if not 0 < len(key) <= KEY_MAX:
-            raise EffectNotAllowed(f"an idempotency key has 1 to {KEY_MAX} characters, not {len(key)}")
+            raise EffectNotAllowed(f"an idempotency key must have 1 to {KEY_MAX} characters, not {len(key)}")
         return key
 
     def _only_effects(self, what: str) -> None:
