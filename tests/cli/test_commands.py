@@ -155,7 +155,7 @@ def test_a_consumer_goes_on_where_an_operator_says(bothends: Cli, shelf: Shelf) 
         shelf.connection,
     )
     bothends("consumers", "reset", "stock", "--to", "earliest", *CHANGE, status=2)
-    assert ("a handler of inventory.stock still runs" in bothends.err, position()) == (True, 6)
+    assert ("a handler of inventory.stock is still running" in bothends.err, position()) == (True, 6)
     run(shelf.store.inbox.unmark_start([running]), shelf.connection)
     bothends("consumers", "reset", "stock", "--to", "earliest", *CHANGE)
     assert position() == 0
