@@ -318,8 +318,8 @@ def _adding(key: StandaloneInboxKey, body: object, result: object, keep: timedel
         known = yield from markers.add(key, hash, stored, keep_s=keep_s, wait=wait)
         if known is not None and hash and known.hash and known.hash != hash:
             raise PayloadConflict(
-                f"{key.consumer} has already handled the id {key.id!r} with a different body; the sender must give each "
-                "message a unique id. A retry cannot help, so keep this message for manual review"
+                f"{key.consumer} has handled the id {key.id!r} with another body: the sender must give each message a unique "
+                "id. A retry cannot help, so keep this message for manual review"
             )
         return known is None
 
