@@ -1,0 +1,167 @@
+"""The code of the guide "Send email" sends the exact number of mails that the guide promises after each failure."""
+
+import subprocess
+from datetime import timedelta
+
+import pytest
+
+from bothends.testing import Harness
+from tests.acceptance.recipes import write_files
+from tests.docs.recipe_servers import Deployment, SmtpServer, add, edit, elapsed_s, importing
+from tests.waiting import HANG_S
+
+ANN, BOB = "ann@example.org", "bob@example.org"
+CROWD = [f"{number}@example.org" for number in range(8)]
+"""More addresses than are needed to open a circuit breaker."""
+
+
+@pytest.fixture(scope="module")
+def certificate(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("tls")
+    command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=test -keyout key -out cert"
+    subprocess.run([*command.split(), "-addext", "subjectAltName=IP:127.0.0.1"], cwd=folder, check=True, capture_output=True)
+    return folder / "cert"
+
+
+@pytest.fixture
+def stopped_server(certificate, tmp_path, monkeypatch):
+    write_files("send-email.md", tmp_path, {"timeout=20": f"timeout={HANG_S}"})
+    with SmtpServer(certificate) as server:
+        settings = {"SMTP_HOST": "127.0.0.1", "SMTP_PORT": server.port, "SMTP_USER": "shop", "SMTP_PASSWORD": "secret"}
+        for name, value in (settings | {"SSL_CERT_FILE": certificate}).items():
+            monkeypatch.setenv(name, str(value))
+        yield server
+
+
+@pytest.fixture
+def server(stopped_server):
+    stopped_server.start()
+    return stopped_server
+
+
+@pytest.fixture
+def page(stopped_server, tmp_path, request):
+    if getattr(request, "param", None) == "without if_unknown":
+        edit(tmp_path / "mailer.py", ', if_unknown="repeat"', "")
+    with importing(tmp_path) as load:
+        yield load("mailer")
+
+
+@pytest.fixture
+def h(page, stopped_server):
+    with Harness(page.mailer, servers=[stopped_server.address], deliver_twice=True) as harness:
+        yield harness
+
+
+@pytest.fixture
+def send(page, h):
+    def send(*addresses, subject="Your order"):
+        add(h, page.mailer, *(page.MailRequested(address, subject, "Grüße") for address in addresses))
+        h.settle()
+
+    return send
+
+
+both_choices = pytest.mark.parametrize("page", ["as printed", "without if_unknown"], indirect=True)
+
+
+@both_choices
+def test_greylisting_delays_only_the_greylisted_addresses(server, h, send):
+    for address in CROWD:
+        server.script[f"RCPT {address}"] = ["451 greylisted"] * 4
+    send(*CROWD, BOB)
+    assert (server.recipients[0], sorted(server.recipients[1:]), h.dead) == (BOB, CROWD, [])
+    assert elapsed_s(h) > 10 * 60
+    assert server.mails[0].get_content().strip() == "Grüße"
+
+
+@both_choices
+@pytest.mark.parametrize("step", ["CONNECT", "MAIL", "DATA", "."])
+def test_a_4xx_reply_at_any_step_is_retried(server, h, send, step):
+    server.script[step] = ["451 later", "421 closing"]
+    send(ANN)
+    assert (server.recipients, h.dead) == ([ANN], [])
+
+
+def test_a_mail_that_is_always_deferred_is_given_up_after_about_a_day(server, h, send):
+    server.script[f"RCPT {ANN}"] = ["452 mailbox full"] * 30
+    send(ANN)
+    assert (server.mails, [dead.attempts for dead in h.dead]) == ([], [30])
+    assert 23 < elapsed_s(h) / 3600 < 25
+
+
+@pytest.mark.parametrize(("step", "reply"), [(f"RCPT {ANN}", "550 no such user"), (".", "554 spam"), ("MAIL", "552 too large")])
+def test_a_5xx_reply_makes_one_dead_letter(server, h, send, step, reply):
+    server.script[step] = [reply]
+    send(ANN, BOB)
+    [dead] = h.dead
+    assert (server.recipients, dead.reason, dead.attempts) == ([BOB], "rejected", 1)
+    assert reply in dead.error
+
+
+@pytest.mark.parametrize(
+    ("to", "subject"), [(ANN, "two\nlines"), (f"{ANN}, {BOB}", "two recipients"), ("änn@example.org", "needs SMTPUTF8")]
+)
+def test_an_invalid_mail_is_not_retried(server, h, send, to, subject):
+    send(to, subject=subject)
+    assert (server.mails, [(dead.reason, dead.attempts) for dead in h.dead]) == ([], [("invalid_mail", 1)])
+
+
+@both_choices
+@pytest.mark.parametrize(("step", "reply"), [("AUTH", "535 wrong password"), ("MAIL", "550 sender not verified")])
+def test_a_wrong_configuration_kills_no_mail(server, h, send, step, reply):
+    server.script[step] = [reply] * 1_000
+    send(*CROWD)
+    assert (server.mails, h.dead) == ([], [])
+    server.script.clear()
+    h.settle()
+    assert (sorted(server.recipients), h.dead) == (CROWD, [])
+
+
+def test_mails_wait_for_a_server_that_is_down(stopped_server, h, send):
+    send(*CROWD)
+    h.advance(timedelta(hours=23)).settle()
+    stopped_server.start()
+    h.settle()
+    assert (sorted(stopped_server.recipients), h.dead) == (CROWD, [])
+
+
+@pytest.mark.parametrize("reply", ["drop", "421 closing", "500 what"])
+def test_an_error_at_quit_sends_nothing_again(server, h, send, reply):
+    server.script["QUIT"] = [reply]
+    send(ANN)
+    assert (server.recipients, h.dead) == ([ANN], [])
+    assert elapsed_s(h) == 0
+
+
+def test_a_connection_lost_after_data_gives_a_duplicate_with_the_same_message_id(server, h, send):
+    server.script["."] = ["drop"]
+    send(ANN, BOB)
+    first, other, second = (mail["Message-ID"] for mail in server.mails)
+    assert (server.recipients, h.dead) == ([ANN, BOB, ANN], [])
+    assert first == second != other
+
+
+@pytest.mark.parametrize("page", ["without if_unknown"], indirect=True)
+def test_without_if_unknown_a_lost_connection_holds_the_address(server, h, send):
+    server.script["."] = ["drop"]
+    send(ANN, ANN, BOB)
+    assert (server.recipients, [dead.reason for dead in h.dead]) == ([ANN, BOB], ["outcome_unknown"])
+
+
+def test_real_workers_survive_each_failure_and_a_kill_after_data(server, page, pg_database, tmp_path, monkeypatch):
+    edit(tmp_path / "mailer.py", "first_s=60", "first_s=3600")  # the greylisted mail stays parked on a slow machine too
+    deployment = Deployment(pg_database, tmp_path, monkeypatch)
+    server.script |= {"CONNECT": ["drop"], "AUTH": ["535 wrong password"], "QUIT": ["drop"]}
+    server.script |= {"RCPT grey@example.org": ["451 greylisted"], "RCPT gone@example.org": ["550 no such user"]}
+    addresses = ["grey@example.org", "gone@example.org", *CROWD]
+    with deployment.running("mailer"):
+        deployment.add(page.mailer, *(page.MailRequested(address, "Hello", "Hello") for address in addresses))
+        deployment.until(lambda: [deployment.count(state) for state in "pkd"] == [len(CROWD), 1, 1])
+        server.script["."] = ["hang"]
+        deployment.add(page.mailer, page.MailRequested(ANN, "Hello", "Hello"))
+        deployment.until(lambda: ANN in server.recipients)
+    with deployment.running("mailer"):
+        deployment.until(lambda: deployment.count("p") == len(CROWD) + 1)
+    assert sorted(server.recipients) == [*CROWD, ANN, ANN]
+    assert len({mail["Message-ID"] for mail in server.mails}) == len(CROWD) + 1
