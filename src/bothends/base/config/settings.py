@@ -440,7 +440,7 @@ setting `database_url` for a service named `orders`.
 3. The environment variable for all services, such as `BOTHENDS_DATABASE_URL`.
 4. An argument in your code, such as `Service("orders", database=...)`. Only `database_url`, `broker_url` and `relay_source`
    have such an argument.
-5. The table for one service in `pyproject.toml`, such as `[tool.bothends.orders]`.
+5. The table for one service in `pyproject.toml`, which is `[tool.bothends.<service>]`.
 6. The table for all services in `pyproject.toml`, which is `[tool.bothends]`.
 
 You can use a file named `bothends.toml` instead of `pyproject.toml`. In `bothends.toml`, put the settings for all services at
