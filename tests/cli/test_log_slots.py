@@ -61,7 +61,7 @@ def test_a_url_for_a_replication_connection_is_refused(
     assert cli.run([*command.split(), "shop"]) == status
     said = "".join(capfd.readouterr())
     assert "has the parameter replication=" in said
-    assert "leave it out: relays open" in said
+    assert "remove it: relays open" in said
 
 
 def test_the_page_removes_slots_and_publications_though_one_slot_on_record_is_gone(
