@@ -327,8 +327,8 @@ class Unavailable(Transient):
     Args:
         system: A short name, such as ``"stripe"``. ``health`` and the metrics show its first 100 characters, so do not put
             message data into it.
-        retry_after: The minimum number of seconds until the next call, capped at 3,600. A string such as ``"30"`` is read as a
-            number, and any other string is ignored.
+        retry_after: The minimum number of seconds until the next call, capped at 3,600. You can pass the value of a
+            ``Retry-After`` header, which is a number or a date. Any other string is ignored.
         not_sent: Pass True if the attempt certainly had no effect, as with ``NotSent``. Otherwise the outcome of a ``ctx.once``
             call is unknown, and the message can no longer be dropped or withdrawn.
     """

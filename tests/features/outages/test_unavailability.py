@@ -2,6 +2,7 @@
 
 import json
 import pickle
+import time
 
 import pytest
 
@@ -55,6 +56,26 @@ def test_which_system_an_error_calls_unavailable(retry, error, system):
 def test_retry_after_is_bounded(given, seconds):
     error = pickle.loads(pickle.dumps(Unavailable("stripe", retry_after=given)))
     assert find_unavailability(Retry(), error) == UnavailableSystem("stripe", seconds)
+
+
+@pytest.mark.parametrize(
+    ("header", "seconds"),
+    [
+        ("Thu, 01 Jan 1970 00:12:00 GMT", 120),
+        ("Thursday, 01-Jan-70 00:12:00 GMT", 120),
+        ("Thu Jan  1 00:12:00 1970", 120),
+        ("Thu, 01 Jan 1970 00:02:00 GMT", 0),
+        ("Fri, 01 Jan 2027 00:00:00 GMT", 3600),
+        ("Fri, 01 Jan 99999 00:00:00 GMT", 0),
+        ("", 0),
+        (" ", 0),
+    ],
+)
+def test_retry_after_may_be_an_http_date(header, seconds, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(time, "time", lambda: 600.0)
+        found = find_unavailability(Retry(), Unavailable("stripe", retry_after=header))
+    assert found == UnavailableSystem("stripe", seconds)
 
 
 @pytest.mark.parametrize(

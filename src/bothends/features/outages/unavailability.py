@@ -5,9 +5,11 @@ for all its excused runs in a row.
 """
 
 import json
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import datetime
+from email.utils import mktime_tz, parsedate_tz
 from typing import NamedTuple
 
 import msgspec
@@ -63,10 +65,20 @@ def find_unavailability(retry: Retry, error: BaseException, hide: Callable[[str]
     for candidate in errors:
         if isinstance(candidate, Unavailable):  # a subclass may not have called ``__init__``
             system = text_of(attribute_of(candidate, "system") or type(candidate).__name__)
-            retry_after_s = min(bounded_delay_s(attribute_of(candidate, "retry_after")), RETRY_AFTER_MAX_S)
+            retry_after_s = min(_delay_s(attribute_of(candidate, "retry_after")), RETRY_AFTER_MAX_S)
             return UnavailableSystem(plain(hide(system)[:_SYSTEM_MAX])[:_SYSTEM_MAX], retry_after_s)
     listed = next((candidate for candidate in errors if _is_listed(retry, candidate)), None)
     return None if listed is None else UnavailableSystem(plain(type(listed).__name__)[:_SYSTEM_MAX])
+
+
+def _delay_s(retry_after: object) -> float:
+    """Reads both forms of the HTTP header ``Retry-After``, a number of seconds and a date. Any other value gives 0."""
+    if not isinstance(retry_after, str) or (date := parsedate_tz(retry_after)) is None:
+        return bounded_delay_s(retry_after)
+    try:
+        return bounded_delay_s(mktime_tz(date) - time.time())
+    except (OverflowError, ValueError):  # the year is out of range
+        return 0.0
 
 
 def _find_wrapped(error: BaseException) -> BaseException | None:
