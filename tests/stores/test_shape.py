@@ -36,8 +36,8 @@ def everything(store):
     [
         (None, "alter table {s}.audit drop column detail", "audit has no column detail; undo the change"),
         (None, "drop table {s}.effects", "effects is missing"),
-        (2, "alter table {s}.parked rename column error to fault", "they say version 2, but .*parked has no column error"),
-        (2, "update {s}.meta set value = '5' where name = 'schema_version'", "they say version 5, but .*, and 3 more"),
+        (2, "alter table {s}.parked rename column error to fault", "schema version is 2, but .*parked has no column error"),
+        (2, "update {s}.meta set value = '5' where name = 'schema_version'", "schema version is 5, but .*, and 3 more"),
         (3, "update {s}.meta set value = '2' where name = 'schema_version'", "requests already exists"),
         (None, "delete from {s}.meta", "no bothends schema version, but .* already exists"),
         (

@@ -29,7 +29,7 @@ class _DeprecatedRetryMode:
 
     def __set__(self, retry: object, mode: object) -> None:
         if not isinstance(mode, str) or mode not in _OWN:
-            raise ValueError(f"mode is 'park', 'block' or 'topic', not {mode!r}; leave it out, since it has no effect")
+            raise ValueError(f"mode must be 'park', 'block' or 'topic', not {mode!r}; leave it out, since it has no effect")
         if mode is _WRITTEN or (mode != "park" and mode is not _OWN[mode]):
             warn(f"Retry(mode='{_OWN[mode]}')")
         vars(retry)["mode"] = _OWN[mode]

@@ -193,9 +193,7 @@ class HandlerDecorator(Generic[E]):
             limits=self._limits,
         )
         if self._effects and not handler.takes_context:
-            raise ConfigError(
-                f"{called}: effects=True needs the parameters ({first}, ctx), because the handler must call ctx.begin() itself"
-            )
+            raise ConfigError(f"{called}: effects=True needs the parameters ({first}, ctx), to call ctx.once() or ctx.begin()")
         self._consumer._register(handler)
         return fn
 

@@ -71,8 +71,8 @@ class DetectedSchemaState(NamedTuple):
                 "table meta"
             )
         return (
-            f"has tables of no known shape: they say version {self.version}, but {faults}; undo the change (`bothends schema "
-            "sql` prints the original statements), or finish the migrations with the release that began them"
+            f"has tables with an unexpected structure: their schema version is {self.version}, but {faults}; undo the change "
+            "(`bothends schema sql` prints the original statements), or finish the migrations with the release that began them"
         )
 
     def problem(self) -> str | None:

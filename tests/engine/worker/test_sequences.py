@@ -145,7 +145,7 @@ def test_an_operator_gives_up_a_lost_version(desk: Desk) -> None:
     desk.deliver(*records(desk, "a1 a3"))
     assert desk.run(keys.advance(desk.store.admin, desk.consumer.name, b"a", 2, ANNA, topic=None)) == 1
     assert drain(desk) == ["a1", "a3"]
-    with pytest.raises(OperatorCommandRefused, match="version 3 already"):
+    with pytest.raises(OperatorCommandRefused, match="already reached version 3"):
         desk.run(keys.advance(desk.store.admin, desk.consumer.name, b"a", 2, ANNA, topic=None))
 
 

@@ -130,7 +130,7 @@ def test_nothing_runs_on_the_first_tables(store):
 def test_a_part_of_the_first_line_is_refused(site, store):
     do(store, "alter table {s}.relays drop column reason", "update {s}.meta set value = '4' where name = 'schema_version'")
     before = rows.tables(site)
-    with pytest.raises(ConfigError, match=r"no known shape: they say version 4.*the release that began them"):
+    with pytest.raises(ConfigError, match=r"unexpected structure: their schema version is 4.*the release that began them"):
         schema.apply(store)
     assert rows.tables(site) == before
 

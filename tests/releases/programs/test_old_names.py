@@ -160,7 +160,7 @@ def test_a_mode_is_handed_on_without_another_warning():
 
 @pytest.mark.parametrize("mode", ["drop", None, ["park"]])
 def test_an_unknown_mode_is_refused(mode):
-    with pytest.raises(ValueError, match="mode is 'park', 'block' or 'topic'"):
+    with pytest.raises(ValueError, match="mode must be 'park', 'block' or 'topic'"):
         Retry(mode=mode)
 
 

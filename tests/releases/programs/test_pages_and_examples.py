@@ -15,7 +15,7 @@ import pytest
 
 from tests.docs.pages import ROOT, blocks
 from tests.docs.running import Reader
-from tests.docs.test_pages_run import ELSEWHERE, follow_on_servers, group_prefix, needs_servers  # noqa: F401
+from tests.docs.test_pages_run import follow_on_servers, group_prefix, needs_servers  # noqa: F401
 from tests.releases.listed import RELEASES, has_history
 from tests.waiting import HANG_S
 
@@ -28,6 +28,11 @@ OWN_TESTS = (
     "tests/testing/test_stores_conform.py::TestMemory",
 )
 """Tests with which a release runs its lessons, its page that needs other programs around it, and a conformance suite."""
+NEED_MORE = {
+    f"docs/how-to/{name}.md"
+    for name in ("test-your-handlers", "django-tests", "celery", "django", "django-tasks", "sqs", "pubsub", "service-bus", "mqtt")
+}
+"""The releases' pages that cannot be followed alone, because they need a project or a server with special settings."""
 
 
 def content(page):
@@ -40,7 +45,7 @@ def changed_pages(release):
     return [
         name
         for name in names
-        if name not in ELSEWHERE
+        if name not in NEED_MORE
         and not name.startswith("docs/adr/")
         and content(tree / name) != content(ROOT / name)
         and any(language in ("python", "sh") for language, _ in content(tree / name))
