@@ -21,7 +21,8 @@ from tests.waiting import HANG_S, until
 
 ALERTS = ROOT / "examples/monitoring/alerts.yaml"
 GRAFANA = ALERTS.with_name("grafana.json")
-PAGE = ROOT / "docs/how-to/metrics.md"
+GUIDE = ROOT / "docs/how-to/metrics.md"
+REFERENCE = ROOT / "docs/reference/metrics.md"
 RULES = {
     rule["alert"].removeprefix("Bothends"): rule["expr"] for rule in yaml.safe_load(ALERTS.read_text())["groups"][0]["rules"]
 }
@@ -37,7 +38,7 @@ OF_MANIFESTS = {
 """Panels that stay empty without ``outbox_keep``, with their metrics."""
 [SCALER] = [
     yaml.safe_load(block.text)["spec"]["triggers"][0]["metadata"]["query"]
-    for block in blocks(PAGE)
+    for block in blocks(REFERENCE)
     if block.file == "scaler.yaml"
 ]
 METRICS = OF_DATABASES | OF_PROCESSES
@@ -70,8 +71,8 @@ TROUBLE = {
 
 
 def test_the_reference_is_current_and_the_files_name_only_its_metrics() -> None:
-    assert (ROOT / "docs/reference/metrics.md").read_text() == reference()
-    for file in (ALERTS, GRAFANA, PAGE):
+    assert REFERENCE.read_text() == reference()
+    for file in (ALERTS, GRAFANA, GUIDE, REFERENCE):
         assert {name.removesuffix("_bucket") for name in re.findall(r"bothends_(\w+)", file.read_text())} <= set(METRICS)
 
 
