@@ -580,6 +580,7 @@ def test_the_end_of_the_brokers_records_is_that_of_their_topic(bothends, url):
         erased_at = shop.shelf.one("select at from {s}.audit where verb = 'erase'").astimezone(UTC)
     assert (datetime.fromisoformat(records_of(done)["until"]) - erased_at).days == 16
     assert any("old row versions" in one["what"] for one in done["out_of_reach"])
+    assert any("all calls of Celery tasks" in one["what"] for one in done["out_of_reach"])
 
 
 @only_on("sqlite")

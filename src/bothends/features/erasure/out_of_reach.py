@@ -44,7 +44,8 @@ def out_of_reach(search: ErasureKeySearch, *, has_erased: bool) -> list[Unerased
     return [
         *places,
         UnerasedDataLocation(
-            "calls of Django tasks whose arguments do not contain the key", "until they are purged, or erased by their ids"
+            "calls of Django tasks whose arguments do not contain the key, and all calls of Celery tasks",
+            "until they are purged, or erased by their ids",
         ),
         UnerasedDataLocation("ids of messages, and names of ctx.once calls", "until they are purged"),
         UnerasedDataLocation(
