@@ -97,7 +97,7 @@ def test_a_cause_is_told_once_then_when_it_is_old_and_not_on_hold(watch: Watch, 
     [told] = watch.receiver.got
     assert (told["owner"], told["runbook"]) == ("team-stock", "https://wiki/stock")
     assert ("no account" in told["text"], "<" in told["text"], "DE1234" in str(told)) == (True, False, False)
-    assert [name for name in told if f"`{name}`" not in (ROOT / "docs/how-to/alerts.md").read_text("utf-8")] == []
+    assert [name for name in told if f"`{name}`" not in (ROOT / "docs/reference/health.md").read_text("utf-8")] == []
     shelf.letter("m2", fingerprint="aa", age_s=4000)
     assert watch.after(1) == ["firing inventory.stock/old_dead_letter"]
     assert watch.alerts.gauges()["alerts_firing", "new_cause", "inventory.stock"] == [1]

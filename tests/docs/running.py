@@ -55,6 +55,7 @@ _READY: dict[str, tuple[str, ...]] = {
     "bothends relay": ('"ready","role":"relay"',),
     "bothends work": ('"ready","role":"work"',),
     "bothends web": ("dashboard of",),
+    "bothends metrics --port": ("metrics_served",),
     "uvicorn": ("Uvicorn running on",),
     "python gateway.py": ("listening",),
     "python stock_server.py": ("listening",),

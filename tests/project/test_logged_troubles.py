@@ -157,5 +157,5 @@ def test_the_findings_exist_and_the_warnings_are_documented() -> None:
         if isinstance(argument, ast.Constant)
     }
     assert WARNINGS - made == set()
-    page = (Path(__file__).parents[2] / "docs/how-to/operate.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/reference/health.md").read_text()
     assert [event for event in WARNINGS | ONLY_LOGGED if f"`{event}`" not in page] == []

@@ -149,7 +149,7 @@ def resend_the_latest(world):
 
 @step(in_triples=True)
 def recover(world):
-    """Steps 1 to 4 of "The broker is gone" in lost-events.md, whether or not it is."""
+    """Steps 1 to 4 of "Recover from the loss of the whole broker" in how-to/lost-events.md, whether or not it is lost."""
     world.stop()
     world.change("topics", "recover")
     resend_unverified(world)

@@ -155,7 +155,7 @@ def move_handler_to_new_consumer(world):
 
 
 def _move(world, old, new):
-    """On a log by "Move a handler" in operate.md, on queues by the steps in the worker's error."""
+    """On a log by "Moving a handler" in reference/operations.md, on queues by the steps in the worker's error."""
     has_run = bool(new.handlers)
     repairs.repair(world)  # the backlog, parked messages, dead letters and missing events
     world.stop()
