@@ -1,4 +1,7 @@
-"""Creates topics and queues before relays and workers begin, and waits for a broker that is unreachable."""
+"""Creates topics and queues before relays and workers begin, and waits for a broker that is unreachable.
+
+No relay or worker of the process begins until all brokers of the application have responded, so retries wait too.
+"""
 
 from __future__ import annotations
 

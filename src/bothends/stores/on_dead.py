@@ -1,7 +1,7 @@
 """Stores the progress of a message's ``on_dead`` callback, in a reserved row of the table of external calls (``effects``).
 
 The row shares that table's retention: it outlives the message's inbox row and its open dead letter. It uses only states that
-every release purges.
+every release purges. The commands of releases without ``on_dead`` list the row among the external calls.
 """
 
 import enum

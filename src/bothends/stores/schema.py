@@ -5,7 +5,9 @@ deployments may apply migrations at once: an advisory lock (PostgreSQL) or the w
 and the others find the work done.
 
 PostgreSQL queues all statements on a table behind a migration that waits for its lock, say during a backup. So a migration
-waits only briefly, lets the queue pass, and tries again.
+waits only briefly, lets the queue pass, and tries again. Each wait delays the workers for up to ``LOCK_S``. Next to busy
+workers, one try can have up to six such waits, each followed by a pause that is at least as long. After ``TRIES`` tries the
+migration gives up and changes nothing.
 
 It also counts what the tables contain, before an operator drops them.
 """

@@ -8,6 +8,11 @@ waits until the thread has ended or counts as stuck. A thread that is stuck insi
     abandoned ─▶ interrupted ─▶ ends
         └─ the grace period is over ─▶ stuck ─▶ the process retires, and keeps the key's lease until it ends
                                           └─ it cannot retire ─▶ dead letter
+
+While a slot waits for a thread, its message counts towards ``concurrency`` and delays the rest of its batch. A retry can still
+overlap the thread if this process is cut off from the database for longer than ``lease_s``, or if the run was given back
+without counting an attempt, as after a stop or a failover. If ``timeout_s`` and twice ``lease_s`` add up to less than the
+grace period, it can also overlap when the partition moves to another worker.
 """
 
 import time
