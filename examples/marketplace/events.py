@@ -1,7 +1,7 @@
 """The events of all services, grouped by the service that adds them.
 
 One module for all, because the six services live in one repository and are deployed together. In repositories of their own
-each declares what it reads: see docs/how-to/share-events.md.
+each declares what it reads: see docs/reference/events.md.
 """
 
 import os
