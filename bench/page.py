@@ -89,9 +89,9 @@ def _machine(found: Sequence[dict[str, Any]]) -> str:
 
     usual = statistics.mode(map(where, found))
     loads = [result["load"]["mean"] for result in found]
-    line = f"Measured on {usual}, at load averages of {min(loads)} to {max(loads)}, which include the benches' own work."
+    line = f"Measured on {usual}, at load averages of {min(loads)} to {max(loads)}, which include the benchmarks' own work."
     if all("busy_before_percent" in result["load"] for result in found):
-        line += f" Before each bench the cores were at most {max(r['load']['busy_before_percent'] for r in found)} % busy."
+        line += f" Before each one, the cores were at most {max(r['load']['busy_before_percent'] for r in found)} % busy."
     if others := [f"`{result['bench']}`" for result in found if where(result) != usual]:
         line += f" From another day or machine: {', '.join(others)}."
     return line

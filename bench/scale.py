@@ -44,7 +44,7 @@ def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
             figures[f"{name}_{databases}"] = figure([value], unit, digits)
     simulated, points = _simulated(relays, lanes, seeds)
     return report(
-        "Scale: a thousand million events a day, on paper and by simulation",
+        "Scale: a billion events a day, on paper and by simulation",
         f"""Counted: statements and round trips by libpq's trace, write-ahead log by pg_walinspect (records of our own
         transactions, COMMITs included, page images not), over {turns} turns each of a business transaction without and
         with `add`, of a relay's page, and of a worker's batch with an UPDATE per message. Measured: what the benches

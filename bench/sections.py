@@ -31,36 +31,39 @@ HEAD = """\
 
 {machine}
 
-Database, brokers and everything measured share that machine, without a network's delay. Settings are durable: fsync,
-`synchronous_commit`, `acks=all`. Things that are compared take turns. A figure is the median of its rounds, with the lowest
-and highest in parentheses; p99 is the time that 99 of 100 events stay within.
+The database, the brokers and the measured programs share that machine, so there is no network delay. All settings are
+durable: fsync, `synchronous_commit` and `acks=all`. Programs that are compared run alternately. Each figure is the median of
+several rounds, with the lowest and highest round in parentheses. p99 is the 99th percentile.
 
-`make bench` measures everything and writes this page. `bench/results/` has each bench's full method and further figures.
+`make bench` runs all benchmarks in about two hours, and writes this page. `bench/results/` has each benchmark's full method
+and more figures.
 """
 
 PEERS = """\
 ## Relay
 
-One relay process publishes a backlog from PostgreSQL to Kafka: bodies of {body_bytes} bytes, uncompressed, over {keys} keys.
-The clock runs from the first record to the last, so its start is not timed. Latency is from the return of COMMIT until a
-Kafka consumer has the record, for some seconds at 1,000 events/s or the lower rate shown. A figure without parentheses is
-from one round.
+One relay process publishes a backlog from PostgreSQL to Kafka. The events have uncompressed bodies of {body_bytes} bytes, and
+{keys} different keys. The rate is measured from the first record to the last, so it excludes startup. Latency is the time
+from the return of COMMIT until a Kafka consumer receives the record, at 1,000 events/s unless the table shows a lower rate. A
+rate without parentheses comes from a single round.
 
-bothends has [three sources](how-to/read-the-log.md): `poll` reads the outbox table, `wal` PostgreSQL's log, and `message`
-events that are only in that log. The hand-written loop has a transaction per event.
+The bothends relay has [three sources](reference/relay.md). `poll` queries the outbox table, `wal` streams that table's rows
+from PostgreSQL's write-ahead log, and `message` streams events that are written only to that log. The hand-written loop uses
+one transaction per event.
 
-| Relay | Events/s | Latency, median / p99, ms | Its CPU per event, µs | Memory, MB | Order |
+| Relay | Events/s | Latency, median / p99, ms | Relay CPU per event, µs | Memory, MB | Order |
 |---|---|---|---|---|---|
 BACKLOG
 
-Writers that commit as fast as they can take a part of the cores. The next table gives the rates then, in percent of
-`poll`'s rate above. No relay can exceed what is written. A JVM gains as it runs: after an hour Debezium would be faster still.
+In the next table, writers commit as fast as they can while the relay runs, and compete with it for the cores. The rates are
+percentages of the `poll` rate above. A relay cannot exceed the rate at which events are written. The JVM speeds up as it
+runs, so Debezium would be faster after an hour.
 
-| Relay | Just started | Warm | Written |
+| Relay | Just after startup | After warming up | Rate of the writers |
 |---|---|---|---|
 LIVE
 
-The other relays have the settings that were fastest in trials. Unless noted: USUAL.
+The other relays use the settings that were fastest in trials. Unless the list states otherwise, their durability is: USUAL.
 
 SETTINGS
 """
@@ -71,12 +74,13 @@ SECTIONS = {
     "consumers": """\
 ## Consumers, beside task queues
 
-Events/s of one worker process. The contenders get a backlog for a second or two in turn, in {rounds} rounds; the clock runs
-from 20 to 95 % of it. The task queues take part in every fifth round, and the others are started anew after ten.
-Each message adds 1 to one of 1,000 rows: by one UPDATE, or
-by loading the row with a lock and saving it through an ORM. bothends has PostgreSQL as the broker.
-The bare loop runs the same handler, 100 to a transaction, without broker or inbox. The task queues have no inbox: they run a
-redelivered message again.
+The table shows how many events per second one worker process handles from a backlog. Each message adds 1 to one of 1,000
+rows, either with a single UPDATE ("Driver") or by locking, loading and saving the row through an ORM. bothends uses
+PostgreSQL as the broker. The bare loop calls the same handler 100 times per transaction, without a broker or an inbox. The
+task queues have no inbox, so they would run a redelivered message again.
+
+In each of {rounds} rounds, each program works through a backlog of a second or two, and is timed from 20% to 95% of it. The
+task queues take part in every fifth round, and the other programs are restarted after ten rounds.
 
 | | Driver | SQLAlchemy | SQLAlchemy, async | Django |
 |---|---|---|---|---|
@@ -98,26 +102,31 @@ redelivered message again.
         }.items()
     )
     + """
-With a handler that also waits 20 ms, the defaults reach {waiting_bothends_per_s:spread} of the 200 that four threads allow.
+If the handler also waits for 20 ms, the default four threads allow at most 200 events/s, and bothends reaches
+{waiting_bothends_per_s:spread}.
 
-pgqueuer takes batches of 100, or 500 without an ORM; procrastinate runs eight jobs at once and deletes finished ones. Both
-have uvloop, asyncpg in the handler without an ORM, and eight threads for a synchronous ORM. pgqueuer's own queue uses asyncpg,
-procrastinate's psycopg. Celery has the solo pool, late acknowledgements and no results.
+pgqueuer fetches batches of 100, or 500 without an ORM. procrastinate runs eight jobs concurrently, and deletes finished jobs.
+Both use uvloop, asyncpg for the handler without an ORM, and eight threads for a synchronous ORM. For the queue itself,
+pgqueuer uses asyncpg and procrastinate uses psycopg. Celery uses the solo pool and late acknowledgements, and stores no
+results.
 """,
     "deliveries": """\
 ## One message at a time
 
-A backlog shares its transactions among many messages, but ordinary traffic does not. Here one worker has {consumers} consumers
-on ten topics, and each consumer gets {rate} messages a second. The first figure in a cell is for messages that all consumers
-get simultaneously, and the second for the same messages spread out over time. The handler inserts a row. With `effects=True`
-it is a coroutine that first makes one `ctx.once`. bothends has PostgreSQL as the broker unless Kafka is named.
+Messages in a backlog share transactions, but messages in ordinary traffic do not. In this benchmark, one worker runs
+{consumers} consumers on ten topics, and each consumer receives {rate} messages per second. The handler inserts a row. With
+`effects=True`, the handler is a coroutine that first calls `ctx.once`. bothends uses PostgreSQL as the broker, unless the row
+names Kafka.
 
-The figures are for one delivery, from {rounds} rounds. The server's time is that of the worker's sessions. Producers and relays
-are not counted. The task queues have no inbox. The hand-written loop has an inbox and the same round trips as bothends, but no
-retries, timeouts or second worker. The rows are measured minutes apart, in which a shared machine can change its speed by a
-factor of two. Only the ratios in the next section are from turns that alternate.
+The table shows the cost of one delivery, over {rounds} rounds, without producers and relays. In each cell, the first figure
+applies when all consumers receive their messages simultaneously, and the second when the messages are spread out over time.
+The database's time covers only the worker's connections.
 
-| | Worker's processor time, ms | Server's, ms | Statements | Context switches | Threads |
+The task queues have no inbox. The hand-written loop has an inbox and makes the same round trips as bothends, but does not
+support retries, timeouts or a second worker. The rows were measured minutes apart, and a shared machine's speed can change by
+a factor of two in that time. Only the ratios in the next section come from alternating runs.
+
+| | Worker CPU, ms | Database CPU, ms | Statements | Context switches | Threads |
 |---|---|---|---|---|---|
 """
     + "".join(
@@ -136,21 +145,21 @@ factor of two. Only the ratios in the next section are from turns that alternate
         }.items()
     )
     + """\
-| bothends, simultaneous, beside {busy_loops} busy loops | {plain_busy_worker_ms}, or {plain_busy_over_quiet} times the first \
-row | – | – | – | – |
+| bothends, simultaneous, while {busy_loops} other processes saturate the cores | {plain_busy_worker_ms}, or \
+{plain_busy_over_quiet} times the figure without them | – | – | – | – |
 | bothends with {many_consumers} consumers | – | – | – | – | {many_consumers_threads} |
 
-Most of the worker's time is the Python of the handler's transaction: the inbox, the start marker and the guards.
-Simultaneous messages run on eight threads, which take the interpreter from each other at each call of the database driver.
+The worker spends most of its time in the Python code around the handler: writing the inbox row, recording that the handler
+has started, and guarding the transaction. Simultaneous messages run on eight threads, which compete for the GIL at each call
+to the database driver.
 
 ## Against version {against}
 
-The two versions take turns, and each ratio is the median of the rounds' ratios. Single rounds differ widely on a shared
-machine. To compare with another commit, run `make bench-deliveries ARGS="--against COMMIT --rounds 10"`, or
-`make bench-baseline` with the same arguments for the backlog of one consumer.
+The current code and version {against} run alternately. Each ratio is the median of the rounds' ratios, because single rounds
+vary widely on a shared machine. To compare with another commit, run `make bench-deliveries` or `make bench-baseline` (a
+backlog of one consumer) with `ARGS="--against COMMIT --rounds 10"`.
 
-| A delivery's processor time, as a share of that in {against} | Worker, simultaneous | Worker, spread out | \
-Server, simultaneous |
+| CPU time per delivery, relative to {against} | Worker, simultaneous | Worker, spread out | Database, simultaneous |
 |---|---|---|---|
 """
     + "".join(
@@ -159,13 +168,13 @@ Server, simultaneous |
         for row, name in {"plain": "plain handler", "effects": "`effects=True`", "kafka": "on Kafka"}.items()
     )
     + """
-| | This code | {against} | Ratio |
+| | Current code | {against} | Ratio |
 |---|---|---|---|
-| a burst of {burst} messages for each consumer, whose plain handlers wait {wait_ms} ms, messages/s | \
+| messages/s in a burst of {burst} messages per consumer, with plain handlers that wait {wait_ms} ms | \
 {plain_burst_per_s:spread} | {plain_before_burst_per_s:spread} | {plain_burst_ratio:spread} |
 | the same with `effects=True` | {effects_burst_per_s:spread} | {effects_before_burst_per_s:spread} | \
 {effects_burst_ratio:spread} |
-| the server's processor seconds a minute for {replicas} idle workers, which poll because PgBouncer passes on no \
+| database CPU seconds per minute for {replicas} idle workers, which poll because PgBouncer does not forward \
 notifications | {pooled_server_s_per_min} | {pooled_before_server_s_per_min} | \
 {pooled_server_s_per_min/pooled_before_server_s_per_min} |
 """,
@@ -173,22 +182,23 @@ notifications | {pooled_server_s_per_min} | {pooled_before_server_s_per_min} | \
 ### A backlog of one consumer
 
 One consumer with default settings inserts a row for each event, in {rounds} rounds. PostgreSQL is the broker, and the relay
-reads the log.
+streams the write-ahead log.
 
-| | This code | {against} | Round by round |
+| | Current code | {against} | Compared per round |
 |---|---|---|---|
-| the worker's CPU per event of a backlog, µs | {now_cpu_us:spread} | {before_cpu_us:spread} | {cpu_ratio:spread} times |
-| median from COMMIT to the handler, at {rate_per_s} events/s, ms | {now_p50_ms:spread} | {before_p50_ms:spread} | \
+| worker CPU per event in a backlog, µs | {now_cpu_us:spread} | {before_cpu_us:spread} | {cpu_ratio:spread} times |
+| median time from COMMIT to the handler, at {rate_per_s} events/s, ms | {now_p50_ms:spread} | {before_p50_ms:spread} | \
 {later_ms:spread} later |
 """,
     "sagas": """\
 ## Sagas, beside DBOS
 
-One process starts 200 to 1,000 orders, and runs them. Each of three steps inserts a row. Every tenth order is refused at its
-last step, and the other two are undone. The clock runs until all have ended, in {rounds} rounds; then the rows are checked.
-bothends has the same PostgreSQL as the broker. Defaults are compared with defaults, and tuned with tuned, round by round.
+One process starts and runs 200 to 1,000 orders, in each of {rounds} rounds. An order has three steps, each of which inserts a
+row. Every tenth order is rejected at its last step, so its first two steps are compensated. The time is measured until all
+orders have ended, and the rows are then verified. bothends uses the same PostgreSQL server as its broker. The ratios compare
+default with default settings, and tuned with tuned settings, within each round.
 
-| | Starts | Sagas/s | bothends' rate over it | One order alone, ms |
+| | Orders are started | Sagas/s | bothends' rate relative to this row | A single order, ms |
 |---|---|---|---|---|
 | bothends | one by one | {bothends_per_s:spread} | – | {bothends_alone_ms} |
 | bothends | all in one transaction | {bothends_backlog_per_s:spread} | – | {bothends_backlog_alone_ms} |
@@ -197,21 +207,22 @@ bothends has the same PostgreSQL as the broker. Defaults are compared with defau
 | DBOS, tuned | one by one | {dbos_tuned_per_s:spread} | {bothends_tuned_ratio} | {dbos_tuned_alone_ms} |
 | DBOS, tuned, with steps that a crash can repeat | one by one | {dbos_steps_per_s:spread} | – | {dbos_steps_alone_ms} |
 
-Only the first row starts its orders as DBOS does. Its aim is 1.5 times DBOS's rate, and that of the next two is three times.
+Only the first bothends row starts its orders in the same way as DBOS. The default DBOS row shows the ratios for the first two
+bothends rows. The benchmark's goal is a ratio of 1.5 for the first bothends row, and 3 for the other two.
 
-DBOS calls its steps as functions, each in a datasource's transaction; the last row has plain steps on psycopg. Tuned, four
-threads call the workflow, at READ COMMITTED. A saga sends each step as a command, which another service could receive: seven
-messages pass outbox, broker and inbox for one order. Tuned, the three receivers have
-`concurrency=1`, and `transaction_s` is 0.5.
+DBOS calls its steps as functions, each in a datasource transaction, except that the last row uses plain steps with psycopg.
+The tuned DBOS calls the workflow from four threads, at READ COMMITTED. A bothends saga sends each step as a command that
+another service could receive, so one order passes seven messages through the outbox, the broker and the inbox. The tuned
+bothends sets `concurrency=1` on the three receiving consumers, and `transaction_s` to 0.5.
 """,
     "celery_calls": """\
 ## Celery with the outbox
 
-A Django process makes {calls} calls in each of {rounds} rounds, 20 ms apart and each after an INSERT. Celery {celery}
-runs them in a prefork worker, without a result backend. Each figure is a round's median, in milliseconds. All have their
-default settings.
+In each of {rounds} rounds, a Django process makes {calls} task calls, 20 ms apart and each after an INSERT. Celery {celery}
+runs the tasks in a prefork worker, without a result backend. All products use their default settings. The figures are median
+times in milliseconds.
 
-| | `delay()` in a transaction | `delay()` outside one | Until the task begins |
+| | `delay()` in a transaction | `delay()` outside a transaction | Until the task starts |
 |---|---|---|---|
 """
     + "".join(
@@ -221,18 +232,19 @@ default settings.
         for row, name in {"plain": "Celery", "bothends": "bothends", "django_celery_outbox": "django-celery-outbox"}.items()
     )
     + """
-Plain Celery does not wait for RabbitMQ to confirm a call. While the broker refuses connections, the slowest of a new
-process's second to tenth call takes {redis_down_ms} ms with bothends on Redis, and {rabbitmq_down_ms} ms on RabbitMQ.
+Plain Celery does not wait for RabbitMQ to confirm a call. With bothends, calls stay fast while the broker refuses
+connections: after a new process's first call, the slowest of the next nine takes {redis_down_ms} ms on Redis, and
+{rabbitmq_down_ms} ms on RabbitMQ.
 """,
     "tasks": """\
 ## Django tasks, beside task queues
 
-One process enqueues tasks one by one while the workers run. Each task adds 1 to one of 1,000 rows with one `update()` of
-Django's ORM. The clock runs from the first `enqueue` until the last result is stored, in {rounds} rounds; then each row is
-checked. All have Django {django}, the same PostgreSQL and `CONN_MAX_AGE=None`. Processor time is for one task, without that of
-the servers.
+One process enqueues tasks one by one while the workers run. Each task adds 1 to one of 1,000 rows with a Django ORM
+`update()`. In each of {rounds} rounds, the time is measured from the first `enqueue` until the last result is stored, and the
+rows are then verified. All products use Django {django}, the same PostgreSQL server and `CONN_MAX_AGE=None`. CPU time is per
+task, and excludes the database and the broker.
 
-| | Tasks/s | `enqueue`, ms | Processor: caller, ms | Processor: workers, ms |
+| | Tasks/s | `enqueue`, ms | Caller CPU, ms | Worker CPU, ms |
 |---|---|---|---|---|
 """
     + "".join(
@@ -250,27 +262,29 @@ the servers.
         }.items()
     )
     + """
-| | Default | Tuned: two worker processes, and |
+| | Default setup | Tuned setup, with two worker processes |
 |---|---|---|
 | bothends | `bothends run`, `"results": True`, PostgreSQL as the broker | no log line for each task |
 | django-tasks-db | `db_worker`, which polls once a second | `db_worker --interval 0.05`, no log line for each task |
-| procrastinate | `procrastinate worker`; it stores a status, and no return value | `procrastinate worker --concurrency 4` |
-| Celery | `celery worker` on Redis, which connects to PostgreSQL anew for each task | the solo pool, a prefetch of 64, \
+| procrastinate | `procrastinate worker`, which stores no return value | `procrastinate worker --concurrency 4` |
+| Celery | `celery worker` on Redis, which reconnects to PostgreSQL for each task | the solo pool, a prefetch of 64, \
 `CELERY_DB_REUSE_MAX`, no gossip; django-celery-results for PostgreSQL |
 
-Only bothends commits a task's write together with its result and an inbox row. Celery's `enqueue` joins no transaction,
-and it acknowledges a task before it runs.
+Only bothends commits a task's write together with its result and an inbox row. Celery enqueues tasks outside the caller's
+transaction, and acknowledges each task before running it.
 """,
     "footprint": """\
 ## Footprint and idle cost
 
-One worker with default settings and up to ten topics, and PostgreSQL as the broker unless another is named. It is watched for
-{seconds} s while idle. In the burst each consumer gets {burst} messages, whose handlers wait {wait_ms} ms and insert a row. A
-proxy counts the database's connections and statements. Threads, memory and processor time include the supervisor; 60,000 ms
-a minute are one core. A task queue has a task for each consumer, runs four at once for each, and has a pool of up to eight
-connections.
+One worker with default settings reads up to ten topics, with PostgreSQL as the broker unless the row names another broker.
+The worker is first observed for {seconds} s while idle. Each consumer then receives a burst of {burst} messages, whose
+handlers wait {wait_ms} ms and insert a row. Cells with two figures show the idle value and the burst value.
 
-| | Consumers | Connections, idle / burst | Threads | Memory, MB | Idle: statements a minute | Idle: CPU, ms a minute |
+A proxy counts database connections and statements. Threads, memory and CPU time include the supervisor process, and 60,000 ms
+of CPU time per minute equal one core. Each task queue has one task per consumer, a concurrency of four per task, and a pool
+of up to eight connections.
+
+| | Consumers | Connections, idle / burst | Threads | Memory, MB | Idle statements per minute | Idle CPU, ms per minute |
 |---|---|---|---|---|---|---|
 """
     + "".join(
@@ -292,16 +306,16 @@ connections.
             "amqp_30": "bothends on RabbitMQ",
             "sqs_30": "bothends on SQS (an emulator)",
             "mqtt_30": "bothends on MQTT",
-            "embedded_30": "bothends on the embedded log",
-            "relay_wal": "a relay that reads the log",
+            "embedded_30": "bothends on the embedded broker",
+            "relay_wal": "a relay that streams the write-ahead log",
             "relay_poll": "a relay that polls",
         }.items()
     ),
     "waiting": """\
 ## Handlers that wait
 
-One worker may run {calls} coroutines at once, each of which waits {call_s} s outside and then inserts a row. For bothends
-they have `effects=True`. The table has the most at any moment, in {rounds} rounds.
+One worker is allowed to run {calls} coroutines concurrently. Each coroutine waits {call_s} s for a simulated external call,
+and then inserts a row. The bothends handlers use `effects=True`. The table shows the peak values, in {rounds} rounds.
 
 | | Calls in flight | Connections | Threads | Memory, MB |
 |---|---|---|---|---|
@@ -311,9 +325,9 @@ they have `effects=True`. The table has the most at any moment, in {rounds} roun
         for row, name in {"bothends": "bothends", **_PEERS}.items()
     )
     + """
-A handler that waits within its transaction keeps a connection, so the setting `connections` limits how many of these finish.
-Here {consumers} consumers each get {messages} messages, whose handlers wait {wait_ms} ms. The task queues run four at once for
-each consumer, and hold no transaction while they wait.
+A handler that waits inside its transaction holds a connection, so the `connections` setting limits the throughput of such
+handlers. In the next table, {consumers} consumers each receive {messages} messages, whose handlers wait {wait_ms} ms. The
+task queues have a concurrency of four per consumer, and hold no transaction while they wait.
 
 | | Events/s |
 |---|---|
@@ -325,10 +339,11 @@ each consumer, and hold no transaction while they wait.
     "rolling": """\
 ## A rolling deployment
 
-A worker has {messages} messages, whose handlers take {handler_s} s, and runs four at once. Every {step_s} s, in turn, a new
-worker starts or the older one gets SIGTERM. Each handler notes its begin in a file, so a run that is rolled back counts.
+A worker has a backlog of {messages} messages whose handlers take {handler_s} s, and runs four of them concurrently. Every
+{step_s} s, either a new worker starts or the older worker receives SIGTERM. Each handler records its start in a file, so that
+attempts that are rolled back are counted too.
 
-| | Runs begun again | Workers started | Seconds until all are done |
+| | Handler calls repeated | Workers started | Seconds until all are done |
 |---|---|---|---|
 """
     + "".join(
@@ -343,9 +358,9 @@ worker starts or the older one gets SIGTERM. Each handler notes its begin in a f
     "latency": """\
 ## Latency
 
-Milliseconds from the return of COMMIT until the relay has Kafka's confirmation, at {rate_per_s} transactions a second, in
-{rounds} rounds of {seconds} s. A writer that wakes late makes its event look faster, so the last column, which includes
-COMMIT, is the upper bound.
+The table shows the milliseconds from the return of COMMIT until Kafka confirms the event to the relay, at {rate_per_s}
+transactions per second, in {rounds} rounds of {seconds} s. If the writer is scheduled late after its COMMIT, the event
+appears to be faster than it was. The last column includes the COMMIT, and is therefore an upper bound.
 
 | Source | Median | p99 | Slowest | Median / p99 with COMMIT |
 |---|---|---|---|---|
@@ -361,10 +376,12 @@ handler, at {appends_per_s} events/s | {wake_p50_ms} | {wake_p99_ms} | – | –
     "worker": """\
 ## Worker
 
-Events/s with psycopg and `concurrency=1`, in {rounds} rounds. Each event updates one of {rows} rows, and publishing runs at the
-same time, which can be the limit on RabbitMQ. *Plain loop* is a hand-written consumer with one transaction per event, inbox
-row included; a worker commits up to {batch_max} events together. The more a handler does, the smaller these differences.
-Four processes wait for each other's row locks and share the cores, so they can be slower than one.
+The table shows events per second with psycopg and `concurrency=1`, in {rounds} rounds. Each event updates one of {rows} rows.
+Events are published at the same time, which can be the bottleneck on RabbitMQ.
+
+The plain loop is a hand-written consumer that uses one transaction per event, including an inbox row. A bothends worker
+commits up to {batch_max} events together. The more work a handler does, the smaller the differences become. Four processes
+share the cores and wait for each other's row locks, so they can be slower than one process.
 
 | | Kafka | RabbitMQ | Redis | Kafka, four processes |
 |---|---|---|---|---|
@@ -383,9 +400,10 @@ Four processes wait for each other's row locks and share the cores, so they can 
     "enqueue": """\
 ## The cost of `add`
 
-Microseconds for a transaction with one INSERT, on one psycopg connection, {transactions_each} of each kind. With `select 1` in
-place of `add` it takes {bare+trip_us}, and with a bare INSERT of the event's row {bare+insert_us}.
-On a slower disk COMMIT takes longer, and the share of `add` shrinks.
+The table shows the microseconds that a transaction with one INSERT takes, with and without `outbox.add`. Each variant runs
+{transactions_each} times on one psycopg connection. For comparison, the transaction takes {bare+trip_us} µs with `select 1`
+in place of `add`, and {bare+insert_us} µs with a plain INSERT of the event's row. On a slower disk, COMMIT takes longer, so
+`add` accounts for a smaller share.
 
 | | Without `add` | With `add` | With `add`, source `message` |
 |---|---|---|---|
@@ -393,14 +411,14 @@ On a slower disk COMMIT takes longer, and the share of `add` shrinks.
 | pipelined | {pipelined_bare_us} | {pipelined_add_us} | {pipelined_message_us} |
 """,
     "brokers": """\
-## Adapters beside their bare clients
+## Broker adapters compared with plain clients
 
-Events are published until all are confirmed, and then read, without an outbox or a handler, in {rounds} rounds. The bare client
-moves the same keys, bodies and headers, without a group or any check. On PostgreSQL it copies them into one plain table. On
-RabbitMQ it writes straight to the streams; the adapter goes through exchanges, so that other programs can bind queues to
-them, and there the server's processor time is the limit.
+In each of {rounds} rounds, events are published until all are confirmed, and are then read, without an outbox or a handler.
+The plain client transfers the same keys, bodies and headers, without a consumer group or any validation. On PostgreSQL, the
+plain client copies the events into one table. On RabbitMQ, it writes directly to the streams, whereas the bothends adapter
+publishes through exchanges so that other programs can bind queues. The RabbitMQ server's CPU is then the bottleneck.
 
-| Adapter | Publishing, events/s | Times the bare client's rate | Reading, events/s | Times the bare client's rate |
+| Adapter | Publishing, events/s | Relative to the plain client | Reading, events/s | Relative to the plain client |
 |---|---|---|---|---|
 """
     + "".join(
@@ -411,8 +429,9 @@ them, and there the server's processor time is the limit.
         for name in [title.lower()]
     )
     + """
-The clouds were not tried. Their requests are counted against emulators and a stand-in, for publishing and reading 1,000 events
-with 100 keys. An idle hour is calculated from shorter waits. Pub/Sub's emulator ends each wait early, so it has no such figure.
+The real cloud services were not measured. The next table counts the API requests needed to publish and read 1,000 events with
+100 keys, against emulators and a stand-in. The idle hour is extrapolated from shorter waits. Pub/Sub has no such figure,
+because its emulator ends each wait early.
 
 | Requests | Per 1,000 events | Per idle hour |
 |---|---|---|
@@ -423,28 +442,32 @@ with 100 keys. An idle hour is calculated from shorter waits. Pub/Sub's emulator
     "embedded": """\
 ## SQLite and the embedded broker
 
-With `synchronous=FULL`, `add` reaches {add_alone_per_s} events/s, or {add_together_per_s} in transactions of 100. The relay
-publishes {relay_per_s} and a worker handles {worker_per_s}. Each ran alone, in {rounds} rounds; together they share SQLite's
-single writer.
+With `synchronous=FULL`, `outbox.add` reaches {add_alone_per_s} events/s with one event per transaction, and
+{add_together_per_s} events/s with 100. The relay publishes {relay_per_s} events/s, and a worker handles {worker_per_s}
+events/s. Each part was measured alone, in {rounds} rounds. When they run together, they share SQLite's single write lock.
 """,
     "idempotency": """\
 ## The inbox in your own code, and requests
 
-A transaction with one INSERT takes {inbox_us/bare_us} times as long with `inbox.add`, which also compares bodies, and
-{by_hand_us/bare_us} times with a hand-written table of seen ids. Dropping a copy takes {copy_us/bare_us} times as long.
-`ask` gets its answer over Kafka in {ask_ms:spread} ms, with one request at a time and everything in one process.
+A transaction with one INSERT takes {inbox_us/bare_us} times as long with `inbox.add`, which also compares message bodies, and
+{by_hand_us/bare_us} times as long with a hand-written table of seen ids. Dropping a duplicate takes {copy_us/bare_us} times
+as long as the plain transaction.
+
+`ask` receives its reply over Kafka in {ask_ms:spread} ms, with one request at a time and everything in one process.
 """,
     "kill": """\
 ## Killed processes
 
-A relay and {workers} workers, without standby processes, get SIGKILL at {rate_per_s} events/s, {rounds} times each. Latency
-runs from the producer's COMMIT to the handler's statement, for events sent around a kill. A pause is the longest time that a
-partition stood still. Most of it is Python starting, or in the last row Kafka's session timeout. A lost event fails the run;
-{doubled} events took effect twice.
+A relay and {workers} workers process {rate_per_s} events/s, without standby processes. Each kind of kill in the table is done
+{rounds} times, with SIGKILL. Latency is the time from the producer's COMMIT to the handler's statement, for events that were
+sent around a kill.
+
+The pause is the longest time for which a partition made no progress. Most of the pause is Python's startup time, or Kafka's
+session timeout in the last row. No event was lost, and {doubled} events took effect twice.
 
 | Killed | Median, ms | p99, ms | Pause, s |
 |---|---|---|---|
-| between kills, catching up included | {calm_p50_ms} | {calm_p99_ms} | – |
+| nothing (between kills, including catching up) | {calm_p50_ms} | {calm_p99_ms} | – |
 """
     + "".join(
         f"| {what} | {{{name}_p50_ms}} | {{{name}_p99_ms}} | {{{name}_gap_s:spread}} |\n"
@@ -460,11 +483,11 @@ partition stood still. Most of it is Python starting, or in the last row Kafka's
     "rebalance": """\
 ## Rebalances
 
-A second worker joins or leaves a Kafka group every {every_s} s, {changes} times, at {rate_per_s} events/s; {doubled} events
-took effect twice. Latency runs from sending to the handler's COMMIT. The figures lack a killed worker's latencies, and the
-copies of its last 20 ms.
+A second worker joins or leaves a Kafka consumer group every {every_s} s, {changes} times, at {rate_per_s} events/s. During
+these changes, {doubled} events took effect twice. Latency is the time from sending to the handler's COMMIT. The figures
+exclude a killed worker's latencies, and the duplicates that it dropped in its last 20 ms.
 
-| It is | Events | Copies dropped | Median, ms | p99, ms |
+| The second worker is | Events | Duplicates dropped | Median, ms | p99, ms |
 |---|---|---|---|---|
 | stopped | {stopped_events} | {stopped_duplicates} | {stopped_p50_ms} | {stopped_p99_ms} |
 | killed | {killed_events} | {killed_duplicates} | {killed_p50_ms} | {killed_p99_ms} |
@@ -472,49 +495,55 @@ copies of its last 20 ms.
     "failing_key": """\
 ## One failing key
 
-While one key of {keys} keeps failing, a worker handles the others at {throughput_ratio:spread} times its usual rate, in
-{rounds} rounds. At {paced_per_s} events/s, their p99 is {p99_ratio:spread} times the usual. If many keys fail, the rate falls:
-each failure rolls back a batch.
+While one of {keys} keys keeps failing, a worker handles the other keys at {throughput_ratio:spread} times its usual rate, in
+{rounds} rounds. At {paced_per_s} events/s, their p99 latency is {p99_ratio:spread} times the usual value. If many keys fail,
+the rate falls, because each failure rolls back a batch.
 """,
     "urgent": """\
 ## An urgent task
 
-Behind {backlog} tasks of {task_ms} ms in its queue's topic, a Django task with a priority begins {wait_s:spread} s after
-`enqueue` is called, in {rounds} rounds. The project has the default settings, one relay and one worker. Behind long tasks it
-waits until one of them ends.
+With {backlog} tasks of {task_ms} ms waiting in its queue, a Django task with a high priority starts {wait_s:spread} s after
+the call to `enqueue`, in {rounds} rounds. The project has default settings, one relay and one worker. If long tasks occupy
+the worker, the urgent task waits until one of them ends.
 """,
     "limits": """\
-## Limits
+## Rate and concurrency limits
 
-{workers} workers with `rate="10/s"` get {calls_per_s} calls a second through an API that counts a sliding window. It refuses
-{refused_percent} % of them. With `running=3` it sees at most {most_running} at once, and a killed worker's slot is used
-again after {slot_free_leases} leases. Behind one tenant's {fairness_events} limited events, those of others are done after
-{others_s} s with PostgreSQL as the broker, and after {others_on_kafka_s} s with Kafka.
-That tenant goes on at {tenant_per_s} events/s.
+With `rate="10/s"`, {workers} workers make {calls_per_s} successful calls per second to an API that enforces the same limit
+with a sliding window. The API rejects {refused_percent}% of the calls. With `running=3`, the API receives at most
+{most_running} concurrent calls, and a killed worker's slot is reused after {slot_free_leases} times the lease duration.
 
-An event costs a worker {none_us} µs of processor time without a limit, {rate_us} µs with a rate that is never reached, and
-{tenant_us} µs with `rate`, `running` and `by`. An event that is parked and woken costs a transaction of its own besides.
+When one tenant has a backlog of {fairness_events} rate-limited events, the other tenants' events behind it are done after
+{others_s} s with PostgreSQL as the broker, and after {others_on_kafka_s} s with Kafka. The limited tenant continues at
+{tenant_per_s} events/s.
+
+An event costs a worker {none_us} µs of CPU time without a limit, {rate_us} µs with a rate limit that is never reached, and
+{tenant_us} µs with `rate`, `running` and `by` together. An event that has to wait in the database costs an additional
+transaction.
 """,
     "backlog": """\
 ## A large backlog
 
-A relay publishes {waiting} waiting events at {ratio} times its rate with {small}, within {rss_max_mb} MB of memory. This is one
-round. Nothing is written meanwhile, and the rows come from the kernel's cache.
+A relay publishes a backlog of {waiting} events at {ratio} times its rate for a backlog of {small}, and uses at most
+{rss_max_mb} MB of memory. This result comes from a single round. No events are written meanwhile, and the rows are in the
+operating system's cache.
 """,
     "growth": """\
 ## Full tables
 
-Outbox and inbox hold a million old rows each, and a tenth as many dead letters. Compared with empty tables, in {rounds} rounds,
-an event takes {add_ratio:spread} times as long in `add`, {relay_ratio:spread} in the relay, and
-{handle_ratio:spread} in a worker. The tables were vacuumed. Differences below 10 % are noise.
+The outbox and the inbox each contain a million old rows, and a tenth as many dead letters. The tables have been vacuumed.
+Compared with empty tables, in {rounds} rounds, an event takes {add_ratio:spread} times as long in `outbox.add`,
+{relay_ratio:spread} times as long in the relay, and {handle_ratio:spread} times as long in a worker. Differences below 10%
+are noise.
 """,
     "keeping": """\
 ## Keeping and verifying
 
-The rate with [`outbox_keep`](how-to/lost-events.md), as a share of the rate without it, in {rounds} rounds.
-A relay drains {relayed} events of 200 bytes from PostgreSQL to Kafka. A worker handles a backlog, and compares its manifests.
+With [`outbox_keep`](how-to/lost-events.md), relays retain published events, and workers verify that none was lost. The table
+shows the rate with this option, relative to the rate without it, in {rounds} rounds. The relay publishes a backlog of
+{relayed} events of 200 bytes from PostgreSQL to Kafka, and the worker handles and verifies a backlog.
 
-| | With : without |
+| | Relative rate with `outbox_keep` |
 |---|---|
 | `add` | {add_ratio:spread} |
 | relay, `poll` | {poll_ratio:spread} |
@@ -523,40 +552,43 @@ A relay drains {relayed} events of 200 bytes from PostgreSQL to Kafka. A worker 
 | worker, an UPDATE each | {worker_ratio:spread} |
 | worker, batch handler | {batch_ratio:spread} |
 
-With {kept} events kept, a relay has {full_ratio:spread} of its rate with few, and takes {many_mb} MB against {few_mb}.
-A kept event takes {stored_bytes} bytes in the database. Purging is not measured.
+With {kept} retained events, a relay reaches {full_ratio:spread} times its rate with few retained events, and uses {many_mb}
+MB of memory instead of {few_mb} MB. A retained event takes {stored_bytes} bytes in the database. Purging is not measured.
 """,
     "pinned": """\
 ## Long transactions
 
-Readers hold snapshots for {pinned_s} s, so PostgreSQL cannot remove dead rows. At {rate_per_s} events/s, the relay's query
-takes {before_claim_p50_ms} ms before and {last_claim_p50_ms} ms at the end. These readers leave the outbox alone. One that
-reads it, such as a dump, makes it grow until that reader ends.
+Other transactions hold snapshots for {pinned_s} s, so PostgreSQL cannot remove dead rows. At {rate_per_s} events/s, the
+relay's query takes {before_claim_p50_ms} ms before that period and {last_claim_p50_ms} ms at its end. These transactions do
+not read the outbox. A long transaction that does read it, such as a database dump, makes the outbox grow until the
+transaction ends.
 """,
     "dashboard": """\
 ## Dashboard
 
-With {inbox_rows} inbox rows and {dead_letters} dead letters ({consumers} consumers, {causes} causes), the server makes the
-first page in {page_ms:spread} ms. Each of {rounds} requests asked PostgreSQL and Kafka anew; no worker ran. The first request
-after a start also connects, and takes {after_start_ms} ms.
+With {inbox_rows} inbox rows and {dead_letters} dead letters ({consumers} consumers, {causes} different causes), the dashboard
+renders its overview page in {page_ms:spread} ms. Each of the {rounds} requests queried PostgreSQL and Kafka without a cache,
+and no worker was running. The first request after startup also opens the connections, and takes {after_start_ms} ms.
 """,
     "upgrade": """\
 ## Upgrade
 
-With {inbox_rows} inbox rows, `schema apply` carries over [the first release's tables](../CHANGELOG.md#upgrade-from-deacb9c) in
-{postgresql_s:spread} s on PostgreSQL, which is {ratio} times as long as `VACUUM FULL` of that inbox. On SQLite it takes
-{sqlite_s:spread} s. Checking that the tables fit, as each start and command does, takes {check_ms} ms on PostgreSQL.
+With {inbox_rows} inbox rows, `bothends schema apply` migrates [the first release's
+tables](../CHANGELOG.md#upgrade-from-deacb9c) in {postgresql_s:spread} s on PostgreSQL, which is {ratio} times as long as a
+`VACUUM FULL` of that inbox. On SQLite, the migration takes {sqlite_s:spread} s. Every process and command checks at startup
+that the tables match its version, which takes {check_ms} ms on PostgreSQL.
 """,
     "check": """\
 ## The check
 
-[`bothends check`](how-to/check-your-code.md) finds the bug of a small, unchanged program on PostgreSQL in {celery_s:spread} s
-for a Celery task, {django_s:spread} s for a Django view and {fastapi_s:spread} s for a FastAPI route. A plain function on
-SQLite takes {sqlite_s:spread} s. These times are those of the whole command.
+[`bothends check`](how-to/check-your-code.md) finds the bug in a small, unchanged program on PostgreSQL in {celery_s:spread} s
+for a Celery task, {django_s:spread} s for a Django view and {fastapi_s:spread} s for a FastAPI route. Checking a plain
+function on SQLite takes {sqlite_s:spread} s. These times cover the whole command.
 """,
     "scale": """\
 ## Larger loads
 
-[A thousand million events a day](explanation/scale.md) is calculated and simulated; that load was never run.
+[A billion events a day](explanation/scale.md) estimates a much larger load by calculation and simulation. That load was never
+run.
 """,
 }

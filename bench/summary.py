@@ -96,8 +96,9 @@ COMPARISONS = (
 _INTRODUCTION = f"""\
 ## Summary
 
-Each number below is bothends' figure divided by the other product's figure from the same run. A difference of less than
-{LEVEL - 1:.0%} counts as level. The task queues do less for each message: they have no inbox, so they can run a message twice.
+Each number below is bothends' figure divided by the other product's figure from the same run. Higher is better for rates, and
+lower is better for time and memory. A difference of less than {LEVEL - 1:.0%} counts as level. The task queues do less work for
+each message: they have no inbox, so they can run a message twice.
 """
 
 
