@@ -120,8 +120,8 @@ def test_a_reset_does_not_promise_to_handle_what_has_no_handler(bothends, shelf,
 
 def test_the_manual_has_the_largest_redrive_of_the_code():
     limits, guide = ((DOCS / page).read_text() for page in ("reference/limits.md", "how-to/many-dead-letters.md"))
-    assert f"| commands | one redrive | {LIST_MAX:,} dead letters" in limits
-    assert f"| dashboard | one redrive | {JOB_MAX:,} dead letters" in limits
+    assert f"| One redrive from the command line | {LIST_MAX:,} dead letters" in limits
+    assert f"| One redrive from the dashboard | {JOB_MAX:,} dead letters" in limits
     assert f"command line takes up to {LIST_MAX:,} dead letters, and one from the dashboard up to {JOB_MAX:,}" in guide
 
 

@@ -107,7 +107,7 @@ def test_the_headers_of_dead_letters() -> None:
 
 def test_the_limits_are_those_of_the_code() -> None:
     """Rows are in the order of these constants. None stands for a limit that has no constant."""
-    found = [int(re.findall(r"[\d,]+", row[2])[0].replace(",", "")) for row in rows("limits.md")[1:]]
+    found = [int(re.findall(r"\d[\d,]*", row[1])[0].replace(",", "")) for row in rows("limits.md") if row[1] != "Limit"]
     constants = [
         "engine.handling.running.once.RESULT_MAX",
         "core.error_texts.ERROR_MAX",
@@ -123,7 +123,7 @@ def test_the_limits_are_those_of_the_code() -> None:
         "brokers.rabbitmq.messages._SHORT_MAX",
         "brokers.rabbitmq.publishing._PUBLISHERS_MAX",
         None,
-        *[None] * 5,
+        *[None] * 6,
         "core.redaction.BODY_MAX",
         "core.redaction.SEARCHED_MAX",
         "core.redaction._PATH_MAX",
@@ -147,14 +147,16 @@ def test_the_limits_are_those_of_the_code() -> None:
         "stores.restores.RECENT_S",
         None,
         None,
-        None,
         "django.testing_orm._CALLBACKS_MAX",
     ]
     written = {name: number for name, number in zip(constants, found[9:], strict=True) if name}
     assert written == {name: pkgutil.resolve_name(f"bothends.{name}") for name in written}
     sqs, service_bus, pubsub, mqtt = (SCHEMES[name].size for name in ("sqs", "servicebus", "pubsub", "mqtt"))
     assert found[23:28] == [sqs.bytes, service_bus.bytes, service_bus.head_bytes, pubsub.head_bytes, mqtt.head_bytes]
-    assert found[-4:-2] == [pkgutil.resolve_name("bothends.brokers.database._KEEP_MAX_S") / 86_400, LIMITS.event_bytes]
+    assert [found[28], found[-3]] == [
+        pkgutil.resolve_name("bothends.brokers.database._KEEP_MAX_S") / 86_400,
+        LIMITS.event_bytes,
+    ]
     assert found[:9] == [
         LIMITS.event_bytes,
         LIMITS.key_bytes,
