@@ -64,11 +64,11 @@ def _further(page: str) -> str:
         if name not in shown
     }
     rows = (
-        f"| {f'what `{name[:-2]}` gives' if name.endswith('->') else f'`{name}`'} | {text} |\n"
+        f"| {f'the result of `{name[:-2]}`' if name.endswith('->') else f'`{name}`'} | {text} |\n"
         for name, text in members.items()
         if text or not name.endswith("->")
     )
-    head = "Each is below `bothends`. The guides show them where they are needed."
+    head = "These names are also public. Each is relative to the `bothends` package, and the guides use them where needed."
     return f"{_FURTHER}\n{head}\n\n| Name | Members |\n| --- | --- |\n{''.join(rows)}"
 
 
