@@ -18,31 +18,33 @@ _SAME_PAGE_S = 2
 
 
 class Excuse(Enum):
-    NO_HANDLER = "It ignores types without a handler."
-    BEFORE_ITS_START = 'A new consumer starts at the topic\'s oldest event, unless you set `start="latest"` or a time.'
-    BEFORE_ITS_QUEUE = "A queue gets only the events that are published after it was made"
-    BEFORE_ITS_RECORD = "| a release that adds the handler | at its position, so the backlog is included | at that time |"
-    AT_THE_LOGS_EDGE = "if the log has removed records, behind the newest of the partitions' first ones"
-    BEFORE_ITS_INBOX = "a release that turns the inbox on | at that time | at that time |"
-    PURGED = "Until then, and for at most 30 days, purges keep the consumer's inbox rows from the time of the loss on."
+    NO_HANDLER = "A consumer ignores a message if it has no handler for the message's type."
+    BEFORE_ITS_START = (
+        'A new consumer starts with the oldest event in its topic. To skip the existing events, pass `start="latest"`'
+    )
+    BEFORE_ITS_QUEUE = "A queue receives only the events that are published after the queue was created"
+    BEFORE_ITS_RECORD = "On a queue broker, coverage starts at the time of the deployment."
+    AT_THE_LOGS_EDGE = "already deleted records, coverage starts after the newest of the partitions' first remaining records."
+    BEFORE_ITS_INBOX = "Coverage starts when the inbox is turned on."
+    PURGED = "purges keep the consumer's inbox rows from the time of the loss onwards, for at most 30 days."
     SKIPPED = "skipped, and never handled"
     DISCARDED = "Close dead letters without handling their messages."
     DROPPED = "Drop a consumer's backlog of waiting messages."
-    ERASED = "They find nothing to send, also those of earlier releases."
-    DISMISSED = "Stop reporting a consumer's missing events and manifests"
-    BEFORE_A_DISMISSAL = "*Verified from* moves behind a dismissed manifest"
+    ERASED = "The erased messages are not sent, even by an earlier bothends release."
+    DISMISSED = "To end a report without resending, run `bothends missing dismiss CONSUMER`."
+    BEFORE_A_DISMISSAL = "The `verified from` time moves forward past a dismissed manifest"
     NOT_KEPT = "Without that option, bothends is only as durable as your broker."
-    NOT_VERIFIED = "A consumer with `inbox=False`, `at_most_once=True` or `format=` answers for nothing"
+    NOT_VERIFIED = "A consumer with `inbox=False`, `at_most_once=True` or `format=` cannot detect lost events"
     RESTORED = "| A consumer's database is restored | Recent effects are lost."
-    RESTORED_UNDER_OTHER_CODE = "Later effects are gone."
-    UNANSWERED = "One that the broker loses is reported as unanswered, and cannot be resent."
-    DECIDED_ANEW = "But each race is decided anew, and operators' acts are lost."
-    FINISHED_AFTER_ALL = "An instance that had aborted can finish: the old answer to its undo then becomes a dead letter"
-    FINISHED_UNREPORTED = "Queues have none left, so nothing reports it there."
-    RESET_BACKWARDS = "will be handled (not in the inbox)"
-    WAITING_REPEAT = (
-        "A repeat that a release without an inbox has parked still runs, once, when a later one turns the inbox on."
+    RESTORED_UNDER_OTHER_CODE = "Everything that the handlers wrote after the backup is gone."
+    UNANSWERED = "If the broker loses a reply, the command is reported as unanswered"
+    DECIDED_ANEW = "every race is decided again, and actions that operators took after the backup are lost."
+    FINISHED_AFTER_ALL = (
+        "An instance that had aborted can now finish. The old reply to its compensation then becomes a dead letter"
     )
+    FINISHED_UNREPORTED = "Queue brokers do not retain old replies, so nothing reports these cases there."
+    RESET_BACKWARDS = "will be handled (not in the inbox)"
+    WAITING_REPEAT = "that duplicate is still handled once after you turn the inbox on."
     """Only these two allow a repeat."""
 
 
