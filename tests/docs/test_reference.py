@@ -72,14 +72,14 @@ def test_no_row_names_an_error_that_is_none() -> None:
 
 def test_every_blame_is_named() -> None:
     text = (REFERENCE / "errors.md").read_text("utf-8")
-    [line] = [line for line in text.splitlines() if line.startswith("Blame is one of")]
-    assert re.findall(r"`([a-z]+)`", line) == [blame.value for blame in errors.Blame]
+    [sentence] = re.findall(r"The possible values are [^.]*", " ".join(text.split()))
+    assert re.findall(r"`([a-z]+)`", sentence) == [blame.value for blame in errors.Blame]
 
 
 def test_reasons_are_those_that_the_code_gives() -> None:
     """Every reason on the page stands as a string in the source, and the reasons of consuming are all on the page."""
     source = "\n".join(path.read_text("utf-8") for path in (ROOT / "src").rglob("*.py"))
-    listed = named(rows("errors.md", "Reasons of dead letters")) | named(rows("errors.md", "Events that the broker refused"))
+    listed = named(rows("errors.md", "Dead letter reasons")) | named(rows("errors.md", "Events that the broker refused"))
     assert {reason for reason in listed if f'"{reason}"' not in source} == set()
     consuming = (ROOT / "src/bothends/core/consuming.py").read_text("utf-8")
     given = set(re.findall(r'return "([a-z_]+)", (?:True|False)', consuming)) | {"worker_lost", "outcome_unknown"}
@@ -102,7 +102,7 @@ def test_the_headers_are_those_on_the_wire() -> None:
 
 
 def test_the_headers_of_dead_letters() -> None:
-    assert named(rows("envelope.md", "Headers of dead letters")) == set(HEADERS)
+    assert named(rows("envelope.md", "Dead letter headers")) == set(HEADERS)
 
 
 def test_the_limits_are_those_of_the_code() -> None:
