@@ -14,7 +14,6 @@ from tests.docs.pages import ROOT, Block, blocks
 from tests.docs.running import Reader
 
 ELSEWHERE = {
-    "docs/how-to/test-your-handlers.md": "tests/programs/test_programs.py",  # needs the users' programs around it
     "docs/how-to/django-tests.md": "tests/django/test_guide.py",
     "docs/how-to/celery.md": "tests/celery/test_guide.py",
     "docs/how-to/django.md": "tests/django/test_guide.py",

@@ -3,7 +3,6 @@
 import csv
 import io
 import os
-import re
 import shutil
 import sqlite3
 import subprocess
@@ -75,26 +74,33 @@ def test_the_tests_of_the_inventory(project: Path) -> None:
     assert "4 passed" in said
 
 
-HOW_TO = HERE.parents[1] / "docs" / "how-to" / "test-your-handlers.md"
-PRELUDE = """
+PAYMENT_TESTS = """
 from decimal import Decimal
 from uuid import UUID
 import pytest
 from bothends import Permanent
-from events import OrderCreated, PaymentConfirmed, Receipt, StockUpdated
-from fastapi_orders import orders
-from inventory import deduct, inventory
-from models import Base, Card, Stock
+from bothends.testing import async_context
+from events import OrderCreated, PaymentConfirmed, Receipt
 from payments import charge
 
 ORDER = OrderCreated(UUID(int=1), "anna", "brie", 2, Decimal("29.00"))
+
+async def test_charges_once(async_session):
+    ctx = async_context(async_session, effects={"charge": Receipt("r-1")})
+    await charge(ORDER, ctx)
+    assert ctx.effects == {"charge": Receipt("r-1")}
+    assert ctx.emitted == [PaymentConfirmed(ORDER.order_id, "r-1")]
+
+async def test_declined(async_session):
+    ctx = async_context(async_session, effects={"charge": Permanent("declined", reason="card_declined")})
+    with pytest.raises(Permanent):
+        await charge(ORDER, ctx)
 """
 
 
-def test_the_how_to_on_testing(project: Path) -> None:
-    """Every block of the page, in one test module of the user's project."""
-    blocks = re.findall(r"```python\n(.*?)```", HOW_TO.read_text(), re.DOTALL)
-    (project / "test_how_to.py").write_text(PRELUDE + "\n\n".join(blocks))
+def test_unit_tests_of_the_payments(project: Path) -> None:
+    """A handler that reads, calls a gateway and then writes can be tested without the gateway."""
+    (project / "test_charge.py").write_text(PAYMENT_TESTS)
     said = run(
         project,
         "-m",
@@ -108,10 +114,10 @@ def test_the_how_to_on_testing(project: Path) -> None:
         "no:cacheprovider",
         "-o",
         "asyncio_mode=auto",
-        "test_how_to.py",
+        "test_charge.py",
         DATABASE_URL=f"sqlite+aiosqlite:///{project}/app.db",
     )
-    assert "5 passed" in said
+    assert "2 passed" in said
 
 
 ORDERS_TABLE = (
