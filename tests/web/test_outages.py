@@ -22,3 +22,11 @@ def test_a_consumer_whose_messages_wait_for_an_outage_does_not_keep_up(shop):
         assert "2 messages are waiting for an outage to end" in text
         assert "plus 2 messages delayed by a limit or an outage" in text
         assert "keeping up" not in text
+
+
+def test_dead_letters_of_a_long_outage_are_offered_for_a_redrive(shop):
+    for id_ in ("u1", "u2", "u3"):
+        shop.letter(id_, id_.encode(), reason="unavailable", fingerprint="0a0a0a0a")
+    page = shop.client().get("/redrive", params={"consumer": STOCK, "fingerprint": "0a0a0a0a"}).text
+    assert "Start the redrive" in page
+    assert "This error is not temporary" not in page
