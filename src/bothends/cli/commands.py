@@ -10,7 +10,6 @@ import re
 import sys
 from collections.abc import Sequence
 from contextlib import nullcontext
-from importlib.metadata import distributions
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -77,6 +76,8 @@ def version_text() -> str:
 def _commit() -> str | None:
     """Returns the git commit that the installer recorded for this package (PEP 610), or None. Looks only beside this package,
     since another installation on the path may have another commit."""
+    from importlib.metadata import distributions  # slow to import, and a supervisor must start quickly
+
     for installed in distributions(name="bothends", path=[str(Path(bothends.__file__).parents[1])]):
         try:
             return str(json.loads(installed.read_text("direct_url.json") or "{}")["vcs_info"]["commit_id"])
