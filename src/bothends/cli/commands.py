@@ -4,25 +4,20 @@
 """
 
 import importlib
-import json
 import os
 import re
 import sys
 from collections.abc import Sequence
 from contextlib import nullcontext
 from itertools import pairwise
-from pathlib import Path
 from typing import Any
 
 import typer
 
-import bothends
-from bothends.brokers.embedded_formats import FORMAT
 from bothends.cli.output import complain, copyable, only_json
 from bothends.core.command_texts import what_and_fix
 from bothends.errors import Blame, BothendsError, PublishError, hint
 from bothends.runtime.child_link import SpareProcess
-from bothends.stores.migration_files import newest
 
 EXIT_FAILED, EXIT_WRONG_USE, EXIT_INTERRUPTED = 1, 2, 130
 
@@ -66,26 +61,6 @@ _GROUP_MODULES = {"scheduled": "timers", "missing": "lost_events.missing", "outb
 """The modules that are named after a feature. Every other group has a module of its own name."""
 
 
-def version_text() -> str:
-    """Returns the version, the commit if it is known, and the formats that this code writes."""
-    parts = [f"commit {commit[:12]}"] if (commit := _commit()) else []
-    parts += [f"tables {newest()}", f"embedded log {FORMAT}"]
-    return f"bothends {bothends.__version__} ({', '.join(parts)})"
-
-
-def _commit() -> str | None:
-    """Returns the git commit that the installer recorded for this package (PEP 610), or None. Looks only beside this package,
-    since another installation on the path may have another commit."""
-    from importlib.metadata import distributions  # slow to import, and a supervisor must start quickly
-
-    for installed in distributions(name="bothends", path=[str(Path(bothends.__file__).parents[1])]):
-        try:
-            return str(json.loads(installed.read_text("direct_url.json") or "{}")["vcs_info"]["commit_id"])
-        except (ValueError, LookupError, TypeError):  # installed from a wheel or a folder, or the file is damaged
-            return None
-    return None
-
-
 def build(arguments: Sequence[str] = ()) -> typer.Typer:
     """Builds the Typer application. If ``arguments`` begin with a command's name, it imports only that command, otherwise all.
 
@@ -115,6 +90,8 @@ def build(arguments: Sequence[str] = ()) -> typer.Typer:
 
 def _version(asked: bool) -> None:
     if asked:
+        from bothends.cli.version import version_text
+
         print(version_text())
         raise typer.Exit
 
