@@ -1,4 +1,4 @@
-"""Checks each file of docs/how-to/deployment.md with a program that knows its kind, and the URLs of docs/how-to/kafka.md."""
+"""Lints the deployment files of the manual, and checks the URLs of docs/how-to/kafka.md."""
 
 import re
 import subprocess
@@ -13,11 +13,13 @@ from bothends.brokers.kafka.client import common_settings, with_token
 from tests.docs.pages import ROOT, blocks
 
 BIN = Path(sys.executable).parent
-FILES = {block.file: block.text for block in blocks(ROOT / "docs/how-to/deployment.md")}
+PAGES = ("how-to/docker-compose.md", "how-to/kubernetes.md", "reference/processes.md")
+FILES = {block.file: block.text for page in PAGES for block in blocks(ROOT / "docs" / page)}
 CHECKS = {
     "Dockerfile": [BIN / "hadolint", "Dockerfile"],
     "bothends@.service": ["systemd-analyze", "verify", "--man=no", "./bothends@relay.service"],
-    "bothends.yaml": [BIN / "kubernetes-validate", "--strict", "bothends.yaml"],
+    "setup.yaml": [BIN / "kubernetes-validate", "--strict", "setup.yaml"],
+    "shop.yaml": [BIN / "kubernetes-validate", "--strict", "shop.yaml"],
 }
 
 
@@ -30,13 +32,13 @@ def test_a_file_to_deploy_with_is_as_it_should_be(file: str, tmp_path: Path) -> 
 
 
 def test_every_process_that_is_deployed_is_probed() -> None:
-    assert re.findall(r"command: \[bothends, (relay|work)\]", FILES["bothends.yaml"]) == ["relay", "work"]
-    assert FILES["bothends.yaml"].count("livenessProbe") == FILES["bothends.yaml"].count("startupProbe") == 4
-    assert re.findall(r"(\w+)Probe: .*/readyz", FILES["bothends.yaml"]) == ["readiness"] * 2  # an outage restarts nothing
+    assert re.findall(r"command: \[bothends, (relay|work)\]", FILES["shop.yaml"]) == ["relay", "work"]
+    assert FILES["shop.yaml"].count("livenessProbe") == FILES["shop.yaml"].count("startupProbe") == 4
+    assert re.findall(r"(\w+)Probe: .*/readyz", FILES["shop.yaml"]) == ["readiness"] * 2  # an outage restarts nothing
 
 
 def test_the_kubernetes_example_creates_the_tables_and_the_topics() -> None:
-    assert re.findall(r"command: \[bothends, (schema|topics),", FILES["bothends.yaml"]) == ["schema", "topics"]
+    assert re.findall(r"bothends (schema apply|topics create)", FILES["setup.yaml"]) == ["schema apply", "topics create"]
 
 
 def test_no_page_installs_bothends_by_its_name_which_no_index_has() -> None:

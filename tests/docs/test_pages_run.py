@@ -14,6 +14,8 @@ from tests.docs.pages import ROOT, Block, blocks
 from tests.docs.running import Reader
 
 ELSEWHERE = {
+    "docs/how-to/docker-compose.md": "tests/docs/test_recipe_containers.py",
+    "docs/how-to/kubernetes.md": "tests/docs/test_recipe_containers.py",
     "docs/how-to/django-tests.md": "tests/django/test_guide.py",
     "docs/how-to/celery.md": "tests/celery/test_guide.py",
     "docs/how-to/django.md": "tests/django/test_guide.py",

@@ -50,7 +50,7 @@ def test_a_dialect_is_not_compared_with_a_name():
     assert [path for path in files if re.search(r"""\.dialect [!=]= ["']""", path.read_text())] == [], "ask store.dialect.name"
 
 
-GUIDE = PACKAGE.parents[1] / "docs" / "how-to" / "write-your-own-store-or-broker.md"
+GUIDE = PACKAGE.parents[1] / "docs" / "reference" / "adapters.md"
 OF_ONE_STORE = ("stores/postgresql/", "stores/sqlite/")
 A_URL = re.compile(r"(postgres(ql)?|sqlite)(\+\w+)?(:\S*)?")
 A_MODULE = re.compile(r"(bothends\.stores\.(postgresql|sqlite)|psycopg(2|_pool)?|asyncpg|(aio)?sqlite3?)(\.[\w.]+)?")

@@ -3,7 +3,7 @@ run ``bothends.testing.conformance``.
 
 Most of them come from ``common/`` and have their functions already, with SQL whose placeholders ``AdminSteps`` fills in. A new
 database implements the abstract functions, and overrides those that it does otherwise. The other files that must know it are
-listed in ``docs/how-to/write-your-own-store-or-broker.md``.
+listed in ``docs/reference/adapters.md``.
 
 A store has tables, connections, and *step functions*. A step function is a generator without I/O: it yields ``Sql``, is sent
 each ``SqlResult``, and returns its answer (``stores.steps``). So one source serves synchronous and asynchronous drivers, and
