@@ -88,7 +88,8 @@ def commands(page: Sequence[Block], directory: Path) -> list[list[str]]:
 def build(context: Path) -> tuple[Path, dict[str, str]]:
     """Returns a directory with the files that the Dockerfile copies, and the Dockerfile's variables. The installed bothends
     stands for the wheel."""
-    image, variables = context / "image", {}
+    variables: dict[str, str] = {}
+    image = context / "image"
     image.mkdir()
     for instruction, *words in map(shlex.split, (context / "Dockerfile").read_text("utf-8").splitlines()):
         if instruction == "ENV":

@@ -36,7 +36,7 @@ TABLE = {
 """For each row of the page's arithmetic, the numbers in its last two cells."""
 [WORKERS, PER_WORKER, WORK_CLIENTS], [_, HANDLERS, BACKGROUND, WORK_POOL] = TABLE["Workers"]
 [WEB_PROCESSES, PER_WEB_PROCESS, WEB_CLIENTS], [WEB_POOL] = TABLE["Web application"]
-_, [RELAYS, PER_RELAY, RELAY_CONNECTIONS] = TABLE["Relays"]
+RELAYS, PER_RELAY, RELAY_CONNECTIONS = TABLE["Relays"][1]
 CONSUMERS, ORDERS = 30, 40
 APPLICATION = f"""
 import os
