@@ -30,7 +30,17 @@ OWN_TESTS = (
 """Tests with which a release runs its lessons, its page that needs other programs around it, and a conformance suite."""
 NEED_MORE = {
     f"docs/how-to/{name}.md"
-    for name in ("test-your-handlers", "django-tests", "celery", "django", "django-tasks", "sqs", "pubsub", "service-bus", "mqtt")
+    for name in (
+        "test-your-handlers",
+        "django-tests",
+        "celery",
+        "django",
+        "django-tasks",
+        "sqs",
+        "pubsub",
+        "service-bus",
+        "mqtt",
+    )
 }
 """The releases' pages that cannot be followed alone, because they need a project or a server with special settings."""
 
