@@ -27,7 +27,7 @@ SERVER = "npx --yes --ignore-scripts @vercel/cosmosdb-server@1.0.1 --no-ssl --ho
 
 def recipe(folder: Path) -> Callable[..., str]:
     """Returns a function that delivers one message to the page's code, and says how the message was settled."""
-    write_files("other-markers.md", folder, {})
+    write_files("inbox.md", folder, {})
     settle = runpy.run_path(str(folder / "documents.py"))["settle"]
 
     def deliver(container: Any, id: str, body: bytes = b'{"cents": 1450}') -> str:

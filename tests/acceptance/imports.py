@@ -1,4 +1,4 @@
-"""The program of the page on imports is killed and started again: each line is written once."""
+"""The importer of the inbox reference is killed and started again: each line is written once."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.conftest import fresh_database
 
 
 def write_importer(url: str, folder: Path) -> Path:
-    write_files("imports.md", folder, {"sqlite:///billing.db": url, 'engine("postgresql:': 'engine("postgresql+psycopg:'})
+    write_files("inbox.md", folder, {"sqlite:///billing.db": url, 'engine("postgresql:': 'engine("postgresql+psycopg:'})
     return folder / "importer.py"
 
 

@@ -1,4 +1,4 @@
-"""The loops of the pages on frameworks get each message twice and are killed: each message has one effect and one event."""
+"""The loops of the page on frameworks get each message twice and are killed: each message has one effect and one event."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.conftest import fresh_database
 from tests.docs.pages import ROOT
 from tests.waiting import until
 
-PAGES = ("inbox-in-frameworks.md", "inbox-in-aiokafka.md")
+PAGE = "inbox-in-frameworks.md"
 COMMANDS = {
     "faststream": "python subscriber.py",
     "celery": "celery -A tasks worker --concurrency 2 --without-mingle",
@@ -101,7 +101,7 @@ class _Kafka:
 
 def play(loop: str, url: str, folder: Path, *, messages: int, kills: int) -> dict[str, Any]:
     """Sends each order twice, and then two messages that must be rejected: a reused id and a malformed body."""
-    assert f"`{COMMANDS[loop]}`" in "".join((ROOT / "docs/how-to" / page).read_text() for page in PAGES)
+    assert f"`{COMMANDS[loop]}`" in (ROOT / "docs/reference" / PAGE).read_text()
     prefix, kafka = f"loops-{uuid.uuid4().hex[:10]}-", os.environ["BOTHENDS_TEST_KAFKA_URL"]
     replace = {name: prefix + name for name in _NAMES} | {
         "postgres@localhost/shop": url.partition("://")[2],
@@ -110,8 +110,7 @@ def play(loop: str, url: str, folder: Path, *, messages: int, kills: int) -> dic
         '"group.id"': '"group.instance.id": "one", "group.id"',  # or each restart would wait 45 s for the killed member
         "group_id=": 'group_instance_id="one", group_id=',
     }
-    for page in PAGES:
-        write_files(page, folder, replace)
+    write_files(PAGE, folder, replace)
     apply(open_store(url))
     with psycopg.connect(url, autocommit=True) as db:
         db.execute("create table invoices (order_id integer, cents integer); create table rejected (body bytea, error text)")

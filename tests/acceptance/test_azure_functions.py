@@ -1,4 +1,4 @@
-"""The functions of the page on Azure Functions. The library's own converters make their messages from what a relay sends; this
+"""The Azure functions of the page on frameworks. The library's own converters make their messages from what a relay sends; this
 file stands in for the host, which passes metadata as JSON."""
 
 import base64
@@ -51,8 +51,7 @@ def db(pg_database):
 
 @pytest.fixture
 def functions(pg_database, db, tmp_path, monkeypatch):
-    for page in ("inbox-in-frameworks.md", "inbox-in-azure-functions.md"):
-        write_files(page, tmp_path, {"postgres@localhost/shop": pg_database.partition("://")[2]})
+    write_files("inbox-in-frameworks.md", tmp_path, {"postgres@localhost/shop": pg_database.partition("://")[2]})
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.delitem(sys.modules, "billing", raising=False)
     app = runpy.run_path(str(tmp_path / "function_app.py"))["app"]

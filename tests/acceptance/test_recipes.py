@@ -41,7 +41,7 @@ def test_an_import_survives_kills_and_refuses_another_block_size(url: str, tmp_p
 
 
 def test_the_business_row_lets_one_of_fifty_copies_through(url: str, tmp_path: Path) -> None:
-    write_files("other-markers.md", tmp_path, {})
+    write_files("inbox.md", tmp_path, {})
     page, together = runpy.run_path(str(tmp_path / "payments.py")), threading.Barrier(50)
     engine = create_engine(
         url.replace("postgresql:", "postgresql+psycopg:").replace(".db", f".db?timeout={HANG_S}"), pool_timeout=HANG_S

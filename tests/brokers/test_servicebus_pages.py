@@ -1,4 +1,4 @@
-"""Follows service-bus.md, and runs the loop of other-markers.md, on the stand-in."""
+"""Follows service-bus.md, and runs the loop of reference/inbox.md, on the stand-in."""
 
 import runpy
 import threading
@@ -51,7 +51,7 @@ def test_the_loop_for_documents_stores_each_message_once(servicebus_url: str, tm
         documents[document["id"]] = document
         raise ServiceResponseError("the answer is lost")
 
-    write_files("other-markers.md", tmp_path, {})
+    write_files("inbox.md", tmp_path, {})
     run, container = runpy.run_path(str(tmp_path / "documents.py"))["run"], Mock(create_item=create)
     container.read_item = lambda id, partition_key: documents[id]
     namespace, queue, stop = Namespace(servicebus_url), f"orders-{uuid.uuid4().hex}", threading.Event()

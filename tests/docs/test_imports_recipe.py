@@ -1,4 +1,4 @@
-"""The program of the page on imports gives the clean file's rows, or names the line and writes nothing."""
+"""The importer of the inbox reference gives the clean file's rows, or names the line and writes nothing."""
 
 import runpy
 import sqlite3

@@ -235,7 +235,7 @@ def test_ids_that_look_alike_stay_apart(engine: Engine, service: Service) -> Non
 
 @pytest.mark.needs("postgresql")
 def test_the_documented_rights_are_enough(pg15_url: str, service: Service) -> None:
-    role, page = f"app_{uuid.uuid4().hex[:12]}", Path(__file__).parents[2] / "docs/how-to/inbox.md"
+    role, page = f"app_{uuid.uuid4().hex[:12]}", Path(__file__).parents[2] / "docs/reference/inbox.md"
     grants = re.findall(r"`(grant [^`]+) ROLE`", page.read_text().replace("SCHEMA", "bothends"))
     with psycopg.connect(pg15_url) as connection, connection.transaction(force_rollback=True):
         for statement in ("create role", "grant usage on schema bothends to", *grants, "set local role"):
