@@ -155,7 +155,7 @@ def test_verified_from_is_rounded_up_and_verified_until_down(ends):
     ends.sql("update {s}.sources set until = until + 1 returning id")
     assert (verified(ends)["since"], verified(ends)["until"]) == ("2001-09-09T01:46:40.001Z", "2001-09-09T01:46:41.000Z")
     with dashboard(ends) as client:
-        assert "began 2001-09-09 01:46:41 UTC" in client.get("/missing").text
+        assert "since 2001-09-09 01:46:41 UTC" in client.get("/missing").text
 
 
 @pytest.mark.parametrize("sent", [0.0, 4e9, 1e11])
