@@ -91,7 +91,8 @@ class _StripeEvent(msgspec.Struct):
 
 
 class StripeWebhooks(_WebhookVerifier):
-    """Verifies the ``Stripe-Signature`` header. The parameters and errors are the same as for ``StandardWebhooks``."""
+    """Verifies the ``Stripe-Signature`` header. Create it with the parameters of ``StandardWebhooks``; the errors are also
+    the same."""
 
     def verify(self, body: bytes, headers: Mapping[str, str]) -> str:
         """Returns the id of the event with this raw ``body`` and these ``headers``, or raises InvalidWebhook."""

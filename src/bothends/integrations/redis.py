@@ -96,7 +96,7 @@ class RedisInbox:
         source: str = "",
         body: object = None,
     ) -> bool:
-        """The async form of ``run``, with the same parameters. A cancelled call keeps the key until its lease expires."""
+        """The async form of ``run``, with its parameters. A cancelled call keeps the key until its lease expires."""
         step = self._steps(id, source, body)
         if not self._owns(id, await step("claim")):
             return False
