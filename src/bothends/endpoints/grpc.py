@@ -154,8 +154,8 @@ class IdempotencyInterceptor(_IdempotencyInterceptorBase, grpc.ServerInterceptor
 
 class AsyncIdempotencyInterceptor(_IdempotencyInterceptorBase, grpc.aio.ServerInterceptor):
     """The counterpart of ``IdempotencyInterceptor`` for ``async def`` methods of a ``grpc.aio.server``. Create it
-    with the parameters of ``IdempotencyInterceptor``; the errors are also the same. ``begin`` must be asynchronous, and
-    ``caller`` may be asynchronous."""
+    with the parameters of ``IdempotencyInterceptor``. It raises ConfigError in the same cases. ``begin`` must be
+    asynchronous, and ``caller`` may be asynchronous."""
 
     async def intercept_service(self, continuation: Any, handler_call_details: Any) -> Any:
         """Wraps the handler that ``continuation`` finds for ``handler_call_details``. The server calls this."""

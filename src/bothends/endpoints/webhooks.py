@@ -91,8 +91,8 @@ class _StripeEvent(msgspec.Struct):
 
 
 class StripeWebhooks(_WebhookVerifier):
-    """Verifies the ``Stripe-Signature`` header. Create it with the parameters of ``StandardWebhooks``; the errors are also
-    the same."""
+    """Verifies the ``Stripe-Signature`` header. Create it with the parameters of ``StandardWebhooks``. It raises
+    ConfigError for a missing secret, and for a tolerance that is not above 0."""
 
     def verify(self, body: bytes, headers: Mapping[str, str]) -> str:
         """Returns the id of the event with this raw ``body`` and these ``headers``, or raises InvalidWebhook."""
