@@ -59,7 +59,7 @@ COMPARISONS = (
         "django-tasks-beside-task-queues",
         "tasks",
         "bothends_tuned_per_s",
-        {"procrastinate": "procrastinate_tuned_per_s", "Celery with Redis": "celery_tuned_per_s"},
+        {"django-tasks-db": "db_tuned_per_s", "procrastinate": "procrastinate_tuned_per_s", "Celery": "celery_tuned_per_s"},
     ),
     Comparison(
         "Time that `delay()` takes on RabbitMQ",
