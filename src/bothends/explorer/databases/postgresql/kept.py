@@ -40,7 +40,7 @@ class _CopiedTableInfo(NamedTuple):
 
 def can_replace_rows() -> Steps[bool]:
     """Returns whether this role may restore rows with triggers and foreign keys off, and whether the database has no data
-    except rows. Otherwise each run needs a new copy of the database, which takes about 80 ms."""
+    except rows. Otherwise each run needs a new copy of the database."""
     result = yield Sql("select rolsuper from pg_roles where rolname = current_user")
     if not result.rows[0][0]:
         return False
