@@ -23,14 +23,15 @@ This page lists every `bothends` command with its options, after the rules that 
 named object. Modules in the working directory can be imported. Without `--app`, bothends uses the variable `BOTHENDS_APP`, or
 else the key `app` under `[tool.bothends]` in `pyproject.toml`.
 
-**Exit status.** Read-only commands exit with status 0 whatever they show, except that `health`, `topics check` and
-`schema status` exit with 1 if they find a problem. A command that fails exits with 1. Incorrect usage or configuration gives
-status 2, and Ctrl-C gives 130. An error is printed on stderr in two lines, which state what is wrong and what to do.
+**Exit status.** Read-only commands exit with status 0 whatever they show, unless their description below names another status.
+For example, `health`, `topics check` and `schema status` exit with 1 if they find a problem. A command that fails
+exits with 1. Incorrect usage or configuration gives status 2, and Ctrl-C gives 130. An error is printed on stderr in two lines,
+which state what is wrong and what to do.
 
-**Commands that change data** ask for confirmation on a terminal, and require `--yes` elsewhere. If several services could be
-meant, you must name one. Each change is recorded in the audit log, with the values of `--reason` and `--by` (by default, your
-operating system user). Repeating a command does not apply the change twice. `schema apply` asks for confirmation only before
-a downgrade, and shows how much data would be lost.
+**Commands that change data.** A command that has the option `--yes` asks for confirmation on a terminal, and requires `--yes`
+elsewhere. `schema apply` asks only before a downgrade, and shows how much data would be lost. A command that has the option
+`--by` records its change in the audit log, with the values of `--reason` and `--by` (by default, your operating system user).
+These commands never guess which of several services you mean. Repeating a command does not apply the change twice.
 
 **Output** is a table on a terminal, tab-separated columns elsewhere, and one JSON document with `--json`. With `--json`,
 anything that your application prints goes to stderr, and a command that fails with an error prints nothing on stdout.

@@ -29,7 +29,7 @@ def web(
 ) -> None:
     """Serve the dashboard and its JSON API.
 
-    The command prints the link that opens the dashboard.
+    The command prints the link that opens the dashboard. By default, it listens on port 8642 of 127.0.0.1.
     """
     from bothends.web.server import serve
 

@@ -300,7 +300,7 @@ class Settings:
     purge_interval_s: float = _seconds(
         60.0,
         "How often a worker deletes rows from the bothends tables whose retention period has passed, such as old inbox rows. "
-        "With 0, rows are deleted only when you run `bothends purge`.",
+        "With 0, workers do not purge, so you must run `bothends purge` yourself.",
         low=0,
         high=86_400,
     )
