@@ -28,7 +28,7 @@ from bothends.errors import ConfigError, DuplicateEventId, NoTransaction, Payloa
 
 with pytest.raises(DatabaseError) as missing, transaction.atomic():
     outbox.add(OrderPlaced("early"))
-assert "tables of bothends may be missing" in missing.value.__notes__[0]
+assert "bothends tables may be missing" in missing.value.__notes__[0]
 for target in ((), ("bothends", "zero"), ()):
     call_command("migrate", *target, run_syncdb=not target)
 call_command("makemigrations", "bothends", check=True)

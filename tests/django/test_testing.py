@@ -246,3 +246,30 @@ def test_in_a_project_with_views_tasks_a_replica_and_parallel_tests(project):
     project.write("manage.py", MANAGE.replace("\nexecute", "\nif __name__ == '__main__': execute"))  # workers import it
     workers = 2 if project.url else 1  # without fork, Django's workers look for a copy of SQLite's mirror, and there is none
     assert "Ran 2 tests" in project.manage("test", "--noinput", f"--parallel={workers}", "shop.test_more")
+
+
+def test_the_pytest_fixture_explores_a_projects_service(project):
+    shop(project)
+    project.write(
+        "shop/test_crashes.py",
+        """
+        import pytest
+        from bothends.django import outbox, service
+        from shop.events import OrderPlaced
+        from shop.models import Stock
+
+        @pytest.mark.django_db
+        def test_an_order(survives_every_crash):
+            def start(connection):
+                Stock.objects.create(sku="brie", left=1)
+                outbox.add(OrderPlaced("1"))
+
+            report = survives_every_crash(service, start=start, invariant=lambda _: Stock.objects.get().left == 0, budget=5)
+            assert report.runs == 5
+    """,
+    )
+    plugins = {
+        "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+        "PYTEST_ADDOPTS": "-p pytest_django.plugin -p bothends.explorer.pytest_plugin",
+    }
+    assert "1 passed" in project.call("-m", "pytest", "-q", "shop/test_crashes.py", **plugins)

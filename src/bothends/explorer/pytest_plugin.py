@@ -69,7 +69,8 @@ def survives_every_crash(request: pytest.FixtureRequest) -> Survives:
 
     It takes the arguments of ``bothends.explorer.explore``, by default with the marker's options, and returns the report.
     Without ``database=`` it explores a service on SQLite in memory, even if the environment names another database. A
-    function starts from a copy of what the test's fixtures have put into its database. ``rehearse`` is on by default.
+    Django project's service is explored next to the project's database instead. A function
+    starts from a copy of what the test's fixtures have put into its database. ``rehearse`` is on by default.
 
     A ``baseline`` in the marker of a module or a class holds for all of its tests, and a relative path starts at pytest's
     root directory. The options ``--bothends-accept`` and ``--bothends-prune`` change the file.
@@ -83,10 +84,8 @@ def survives_every_crash(request: pytest.FixtureRequest) -> Survives:
     def survives(service: Any, events: Sequence[object] = (), **options: Any) -> Report:
         from bothends.explorer import explore
         from bothends.explorer.findings.reports import as_text
-        from bothends.explorer.functions.callers import is_code
 
-        usual: dict[str, Any] = {"modules": [request.module.__name__]} if is_code(service) else {"database": "sqlite://"}
-        options = {"rehearse": True, **usual, **marked, **options}
+        options = {"rehearse": True, **_default_options(service, request.module.__name__), **marked, **options}
         name = request.node.name if options["baseline"] is None else _name_check(request.node.nodeid, next(numbers))
         options.setdefault("name", name)
         report = explore(service, events, **options | _baseline_options(request.config, options))
@@ -99,6 +98,16 @@ def survives_every_crash(request: pytest.FixtureRequest) -> Survives:
         return report
 
     return survives
+
+
+def _default_options(target: Any, test_module: str) -> dict[str, Any]:
+    from bothends.explorer.functions.callers import is_code
+    from bothends.explorer.world.frameworks import framework_of
+
+    if is_code(target):
+        return {"modules": [test_module]}
+    is_django = framework_of(target if isinstance(target, Sequence) else [target]) is not None
+    return {} if is_django else {"database": "sqlite://"}
 
 
 def _name_check(test: str, number: int) -> str:
