@@ -1,14 +1,17 @@
 """The README, the guides and the examples of each release run against today's code.
 
-A page is followed as today's pages are, and must print what it shows, but for the words in ``reworded.toml``. A page whose
-blocks are still those of today's page is left to ``tests/docs``.
+A page is followed as today's pages are, and must print what it shows, apart from the rewordings in ``reworded.toml``. Pages
+that are the same after rewording run once, under the oldest release. A page that equals today's is left to ``tests/docs``.
 """
 
+import ast
 import dataclasses
+import functools
 import os
 import subprocess
 import sys
 import tomllib
+from itertools import groupby
 from pathlib import Path
 
 import pytest
@@ -22,55 +25,99 @@ from tests.waiting import HANG_S
 pytestmark = pytest.mark.history
 
 REWORDED = tomllib.loads(Path(__file__).with_name("reworded.toml").read_text("utf-8"))
-OWN_TESTS = (
-    "tests/examples/test_lessons.py",
-    "tests/programs/test_programs.py::test_the_how_to_on_testing",
-    "tests/testing/test_stores_conform.py::TestMemory",
-)
-"""Tests with which a release runs its lessons, its page that needs other programs around it, and a conformance suite."""
-NEED_MORE = {
-    f"docs/how-to/{name}.md"
-    for name in (
-        "test-your-handlers",
-        "django-tests",
-        "celery",
-        "django",
-        "django-tasks",
-        "sqs",
-        "pubsub",
-        "service-bus",
-        "mqtt",
-    )
-}
-"""The releases' pages that cannot be followed alone, because they need a project or a server with special settings."""
+EVERYWHERE = REWORDED.pop("everywhere")
+OWN_TESTS = ("tests/examples/test_lessons.py", "tests/testing/test_stores_conform.py::TestMemory")
+"""Tests with which every release runs its lessons and a conformance suite."""
+PROGRAMS = "tests/programs/test_programs.py"
+TESTS_OF_HANDLERS = ("test_the_how_to_on_testing", "test_unit_tests_of_the_payments")
+"""The test in ``PROGRAMS`` that runs unit tests of the example handlers: its name up to 0.3.0, and its later name."""
 
 
-def content(page):
-    return [(block.language, block.text) for block in blocks(page)] if page.exists() else []
+def own_tests(release):
+    source = (release.tree() / PROGRAMS).read_text("utf-8")
+    found = [f"{PROGRAMS}::{name}" for name in TESTS_OF_HANDLERS if f"def {name}(" in source]
+    assert found, f"{PROGRAMS} of {release} has none of {TESTS_OF_HANDLERS}; add the test's new name to TESTS_OF_HANDLERS"
+    return [*OWN_TESTS, *found]
 
 
-def changed_pages(release):
-    tree = release.tree()
+def needing_more(tree):
+    """Returns the pages that the release did not follow alone either, because they need a project or a special server."""
+    module = ast.parse((tree / "tests/docs/test_pages_run.py").read_text("utf-8"))
+    [table] = [one.value for one in module.body if isinstance(one, ast.Assign) and ast.unparse(one.targets[0]) == "ELSEWHERE"]
+    return set(ast.literal_eval(table))
+
+
+@functools.cache
+def pages_of(tree):
+    """Returns the blocks of each page that has code and can be followed alone, by the page's name."""
+    left_out = needing_more(tree)
     names = (page.relative_to(tree).as_posix() for page in [tree / "README.md", *sorted(tree.glob("docs/**/*.md"))])
-    return [
-        name
-        for name in names
-        if name not in NEED_MORE
-        and not name.startswith("docs/adr/")
-        and content(tree / name) != content(ROOT / name)
-        and any(language in ("python", "sh") for language, _ in content(tree / name))
-    ]
+    pages = {name: blocks(tree / name) for name in names if name not in left_out and not name.startswith("docs/adr/")}
+    return {name: page for name, page in pages.items() if any(block.language in ("python", "sh") for block in page)}
+
+
+def rewordings(release, name):
+    return [*REWORDED.get(release.commit, {}).get(name, []), *EVERYWHERE]
+
+
+def apply(entries, page):
+    """Returns the page with its shown output reworded, and the entries that have changed it."""
+    used = []
+    for then, now in entries:
+        if any(block.language == "text" and then in block.text for block in page):
+            used.append([then, now])
+            page = [dataclasses.replace(b, text=b.text.replace(then, now)) if b.language == "text" else b for b in page]
+    return page, used
 
 
 def reworded(release, name):
-    page = blocks(release.tree() / name)
-    for then, now in REWORDED.get(release.commit, {}).get(name, []):
-        assert any(block.language == "text" and then in block.text for block in page), f"{name} does not show {then!r}"
-        page = [dataclasses.replace(b, text=b.text.replace(then, now)) if b.language == "text" else b for b in page]
-    return page
+    return apply(rewordings(release, name), pages_of(release.tree())[name])[0]
 
 
-PAGES = [(release, name) for release in RELEASES if has_history() for name in changed_pages(release)]
+def used_by(release, name):
+    return apply(rewordings(release, name), pages_of(release.tree()).get(name, []))[1]
+
+
+def content(page):
+    """Returns what decides a page's result. Sections count, because a section's processes stop at its end."""
+    return tuple(
+        tuple((block.language, tuple(block.text.split()) if block.language == "text" else block.text) for block in section)
+        for _, section in groupby(page, lambda block: block.section)
+    )
+
+
+def distinct_pages():
+    seen = {content(page) for page in pages_of(ROOT).values()}
+    for release in RELEASES:
+        for name in pages_of(release.tree()):
+            if (found := content(reworded(release, name))) not in seen:
+                seen.add(found)
+                yield release, name
+
+
+PAGES = list(distinct_pages()) if has_history() else []
+
+
+def test_each_rewording_of_one_page_is_used_by_that_page():
+    releases = {release.commit: release for release in RELEASES}
+    unused = [
+        (commit, name, entry)
+        for commit, pages in REWORDED.items()
+        for name, entries in pages.items()
+        for entry in entries
+        if entry not in used_by(releases[commit], name)
+    ]
+    assert unused == []
+
+
+def test_each_rewording_for_everywhere_is_used_by_some_page():
+    used = [entry for release in RELEASES for name in pages_of(release.tree()) for entry in used_by(release, name)]
+    assert [entry for entry in EVERYWHERE if entry not in used] == []
+
+
+def test_no_rewording_for_everywhere_changes_a_page_of_today():
+    """Such an entry would corrupt the pages of the next release."""
+    assert [(name, entry) for name, page in pages_of(ROOT).items() for entry in apply(EVERYWHERE, page)[1]] == []
 
 
 @pytest.mark.parametrize(("release", "name"), [(r, n) for r, n in PAGES if not needs_servers(r.tree() / n)], ids=str)
@@ -119,7 +166,7 @@ def test_the_examples_pass_the_tests_of_their_release(release, tmp_path):
             "asyncio_mode=auto",
             "--basetemp",
             tmp_path / "tests",
-            *OWN_TESTS,
+            *own_tests(release),
         ],
         cwd=tree,
         env=inherited | {"PYTHONPATH": str(ROOT / "src"), "PYTHONDONTWRITEBYTECODE": "1"},

@@ -11,7 +11,7 @@ from tests.releases.listed import ROOT
 from tests.releases.surface import public, python, recording
 
 LISTED = public.listed()
-_ADD = f"add it to {public.FILE} if it is to stay for good, or use another name"
+_ADD = f"add it to {public.FILE} if it is meant to stay public permanently, or use another name"
 _USUAL = {
     "bothends.Service": r"service",
     "bothends.Outbox": r"outbox",

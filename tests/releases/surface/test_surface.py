@@ -15,7 +15,7 @@ _PATH = re.compile(r"(?<![\w.])/+(?:home|Users|root|work|tmp|var|private)/[\w./-
 _RUN = ("json ", "probe ")
 _RESTORE = (
     "Give it back, as a deprecated name if it has a successor, and give new inputs a default. Never edit a recording "
-    "or a released migration; see docs/how-to/upgrade.md."
+    "or a released migration; see docs/reference/upgrades.md."
 )
 
 
