@@ -22,7 +22,13 @@ from bothends.stores.steps import Steps
 app = typer.Typer(no_args_is_help=True)
 
 Key = Annotated[str, typer.Argument(metavar="KEY", help="The ordering key, as text or as base64:... for a binary key.")]
-Topic = Annotated[str | None, typer.Option("--topic", help="The key's topic. Required if the key occurs in several topics.")]
+Topic = Annotated[
+    str | None,
+    typer.Option(
+        "--topic",
+        help="The key's topic. Required if the key waits in several topics, and by `advance` if the consumer reads several.",
+    ),
+]
 
 # States as ``admin.keys`` returns them, with their text for people.
 _SHOWN = {
