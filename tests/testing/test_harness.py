@@ -253,6 +253,20 @@ def test_retries_without_end_are_stopped_with_what_still_waits() -> None:
             h.settle()
 
 
+def test_too_many_missed_runs_are_stopped_with_the_next_step() -> None:
+    service, runs = Service("billing"), []
+
+    @service.job("close-day", every=timedelta(days=1), missed="all")
+    def close_day() -> None:
+        runs.append(1)
+
+    with Harness(service) as h:
+        with pytest.raises(AssertionError, match=r"does not settle.*billing\.close-day.*advance the clock in smaller steps"):
+            h.advance(timedelta(days=301)).settle()
+        h.advance(timedelta(days=1)).settle()
+    assert len(runs) == 302
+
+
 def test_an_open_session_is_named() -> None:
     shop = shops.make()
     with Harness(shop.orders, shop.stock) as h:

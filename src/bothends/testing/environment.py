@@ -7,6 +7,7 @@ import asyncio
 import importlib
 import json
 from collections.abc import Coroutine, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Any
@@ -34,6 +35,7 @@ from bothends.testing.guard import SideEffectGuardForTests, SideEffectKind
 from bothends.testing.http import FakeHttpServer, http_answered
 from bothends.testing.patches import replacing
 from bothends.testing.relay_driver import HarnessRelayDriver
+from bothends.testing.unclosed import close_at_exit, mark_closed
 
 _log = logs.get("testing")
 _WAYS_OUT = "To allow a server that runs for this test, list it in servers=['host:port']; guard=False allows every action"
@@ -47,6 +49,14 @@ def refuse_django(services: Sequence[Service]) -> None:
                 f"service {service.name} has its events and rows in Django's database, which this kind of test does not use; "
                 "test it with bothends.django.testing.Harness"
             )
+
+
+def _is_loop_running() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
 
 
 class HarnessEnvironment:
@@ -85,6 +95,7 @@ class HarnessEnvironment:
         self._lifespans: list[AbstractAsyncContextManager[Any]] = []
         self._runner: asyncio.Runner | None = None
         self._kept = ExitStack()
+        self._is_released = False
 
     def _admit(self) -> list[str]:
         """Raises ConfigError for services that cannot run here. Returns the URLs of further databases that handlers may use."""
@@ -116,7 +127,19 @@ class HarnessEnvironment:
             await self.close_async()
             raise
 
+    def close_now_or_at_exit(self) -> None:
+        """Closes an environment that ``open`` has opened, even if another event loop is running, as can happen during garbage
+        collection. The environment's own loop cannot run then, so whatever needs that loop is closed when Python exits."""
+        if not _is_loop_running():
+            self.close()
+        elif self._runner is None:
+            self._close()
+        else:
+            self._release()
+
     def close(self) -> None:
+        if self._is_released and self._runner is None:
+            return
         try:
             for intake in self.intakes:
                 if isinstance(intake.runner, AsyncHandlerRunner):
@@ -143,6 +166,7 @@ class HarnessEnvironment:
             self._close()
 
     def _watch(self) -> None:
+        close_at_exit(self.close)
         self._kept.enter_context(watched(self._guard))
         self._kept.enter_context(http_answered(self._stand_ins))
 
@@ -213,6 +237,17 @@ class HarnessEnvironment:
                     self.intakes.append(intake)
 
     def _close(self) -> None:
+        mark_closed(self.close)
+        self._release()
+        if self._runner is not None:
+            self._runner.close()
+            self._runner = None
+
+    def _release(self) -> None:
+        """Restores the services, and closes everything that needs no event loop. Only the first call has an effect."""
+        if self._is_released:
+            return
+        self._is_released = True
         self._kept.close()
         for intake in self.intakes:
             intake.close()
@@ -221,9 +256,6 @@ class HarnessEnvironment:
         self.broker.close()
         for database in self.databases.values():
             database.close()
-        if self._runner is not None:
-            self._runner.close()
-            self._runner = None
 
     # Running
 
@@ -265,11 +297,23 @@ class HarnessEnvironment:
 
     @staticmethod
     def refuse_running_loop() -> None:
-        try:
-            asyncio.get_running_loop()
-        except RuntimeError:
-            return
-        raise RuntimeError("an event loop is already running: use `async with Harness(...)` and `await h.settle_async()`")
+        if _is_loop_running():
+            raise RuntimeError("an event loop is already running: use `async with Harness(...)` and `await h.settle_async()`")
+
+    def reload_sessions(self) -> None:
+        """Makes the test's SQLAlchemy sessions show what handlers have written."""
+        for database in self.databases.values():
+            database.reload_sessions()
+            if database.async_sessions:
+                # A coroutine may call ``settle`` if the handlers are synchronous. Its loop is blocked, so use another one.
+                with ThreadPoolExecutor(1, "bothends-harness") as thread:
+                    thread.submit(asyncio.run, database.reload_async_sessions()).result()
+
+    async def reload_sessions_async(self) -> None:
+        """Does the same as ``reload_sessions``, on the running event loop."""
+        for database in self.databases.values():
+            database.reload_sessions()
+            await database.reload_async_sessions()
 
     def refuse_open_writers(self) -> None:
         for database in self.databases.values():

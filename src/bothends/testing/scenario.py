@@ -97,7 +97,7 @@ class Scenario:
             guard=guard,
         )
         stage.open()
-        self._finalizer = weakref.finalize(self, stage.close)
+        self._finalizer = weakref.finalize(self, stage.close_now_or_at_exit)
         self._queues = {intake.consumer.short_name: _ScenarioConsumerQueue(intake) for intake in stage.intakes}
         self._seen: dict[str, int] = {}
         self._published = 0
@@ -136,7 +136,8 @@ class Scenario:
 
     def run(self) -> list[str]:
         """Plays rounds until every queue is empty. Returns lines ``<consumer> <n> <outcome>``, in which n numbers the
-        published events from 1. Raises AssertionError for a scenario that does not end."""
+        published events from 1. If an outcome is ``dead``, the ``dead`` property has the handler's error. Raises AssertionError
+        for a scenario that does not end."""
         lines: list[str] = []
         for _ in range(ROUNDS_MAX):
             played = self.round()
@@ -153,6 +154,8 @@ class Scenario:
             if queue.waiting:
                 message = queue.waiting[0]
                 lines.append(f"{name} {message.number} {self._play(queue, message).value}")
+        if lines:
+            self._stage.reload_sessions()
         return lines
 
     # Results
@@ -172,7 +175,7 @@ class Scenario:
         return self._stage.database_of(None).session()
 
     def close(self) -> None:
-        """Ends the scenario. Without this call it ends when it is garbage-collected."""
+        """Ends the scenario. Without this call it ends when it is garbage-collected, or when Python exits."""
         self._finalizer()
 
     # Internals
