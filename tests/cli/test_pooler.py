@@ -34,4 +34,4 @@ def test_the_check_asks_for_the_servers_own_url(
     (bothends.folder / "checked.py").write_text(APP.replace("NAME", "shop").replace("KEEP", "None"))
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", pooled(pg_database, size=SESSIONS))
     bothends("check", "--app", "checked", "--budget", "3", status=2)
-    assert "fails behind a connection pooler do: give --database" in " ".join(bothends.err.split())
+    assert "fails behind a connection pooler do: pass the direct URL of a server" in " ".join(bothends.err.split())

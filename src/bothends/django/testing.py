@@ -50,9 +50,6 @@ class Harness(harness.Harness):
         """Does the same as ``settle``, on the thread that has the test's connection."""
         return await sync_to_async(self.settle)()
 
-    async def _settle_async(self) -> None:
-        await self.settle_async()
-
     def connection(self, service: Service | str | None = None) -> NoReturn:
         """Raises ConfigError for any ``service``, as ``session`` and ``async_session`` do: use Django's connection."""
         raise ConfigError("this harness works on Django's test database: use your models, or django.db.connection")

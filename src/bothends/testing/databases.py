@@ -110,22 +110,6 @@ class HarnessDatabase:
         self.async_sessions.append(session)
         return session
 
-    def reload_sessions(self) -> None:
-        """Makes the synchronous sessions of the test show what handlers have written."""
-        if self._sessions:
-            from bothends.testing.sessions import reload_objects
-
-            for session in self._sessions:
-                reload_objects(session)
-
-    async def reload_async_sessions(self) -> None:
-        """Makes the async sessions of the test show what handlers have written."""
-        if self.async_sessions:
-            from bothends.testing.sessions import reload_objects
-
-            for session in self.async_sessions:
-                await session.run_sync(reload_objects)
-
     @contextmanager
     def transaction(self) -> Iterator[Any]:
         """Opens a transaction on a connection of the test itself, and yields the driver's connection."""

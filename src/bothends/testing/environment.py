@@ -7,7 +7,6 @@ import asyncio
 import importlib
 import json
 from collections.abc import Coroutine, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Any
@@ -299,21 +298,6 @@ class HarnessEnvironment:
     def refuse_running_loop() -> None:
         if _is_loop_running():
             raise RuntimeError("an event loop is already running: use `async with Harness(...)` and `await h.settle_async()`")
-
-    def reload_sessions(self) -> None:
-        """Makes the test's SQLAlchemy sessions show what handlers have written."""
-        for database in self.databases.values():
-            database.reload_sessions()
-            if database.async_sessions:
-                # A coroutine may call ``settle`` if the handlers are synchronous. Its loop is blocked, so use another one.
-                with ThreadPoolExecutor(1, "bothends-harness") as thread:
-                    thread.submit(asyncio.run, database.reload_async_sessions()).result()
-
-    async def reload_sessions_async(self) -> None:
-        """Does the same as ``reload_sessions``, on the running event loop."""
-        for database in self.databases.values():
-            database.reload_sessions()
-            await database.reload_async_sessions()
 
     def refuse_open_writers(self) -> None:
         for database in self.databases.values():

@@ -118,8 +118,7 @@ class Harness:
     def _enter(self, stage: HarnessEnvironment) -> Self:
         self._opened = stage
         for service in self._services:  # closing the test environment restores the real caller
-            database = stage.database_of(service)
-            service.caller = HarnessRequestReplyClient(database, stage.clock, self._settle, self._settle_async)
+            service.caller = HarnessRequestReplyClient(stage.database_of(service), stage.clock, self.settle, self.settle_async)
         return self
 
     # Inspecting results
@@ -171,32 +170,20 @@ class Harness:
         after 30 attempts. Raises AssertionError for a flow that does not end, for a refused action of a handler, for an open
         write transaction of the test, and for a difference that ``deliver_twice`` finds. Raises RuntimeError in a coroutine
         if handlers are coroutines too: use ``await settle_async()`` there.
-
-        Afterwards, the objects in the sessions from ``session`` and ``async_session`` are reloaded from the database, unless
-        they have unflushed changes.
         """
-        self._settle()
-        self._stage.reload_sessions()
-        return self
-
-    async def settle_async(self) -> Self:
-        """Does the same as ``settle``, on the running event loop. Synchronous handlers run in a thread, as in a worker."""
-        await self._settle_async()
-        await self._stage.reload_sessions_async()
-        return self
-
-    def _settle(self) -> None:
-        """Settles without reloading sessions. ``Service.ask`` uses this, since it reloads nothing in production either."""
         stage = self._stage
         if any(intake.consumer.is_async for intake in stage.intakes):
             stage.refuse_running_loop()
         for work in settling(stage, deliver_twice=self._deliver_twice):
             stage.carry_out(*work)
+        return self
 
-    async def _settle_async(self) -> None:
+    async def settle_async(self) -> Self:
+        """Does the same as ``settle``, on the running event loop. Synchronous handlers run in a thread, as in a worker."""
         stage = self._stage
         for work in settling(stage, deliver_twice=self._deliver_twice):
             await stage.carry_out_async(*work)
+        return self
 
     def advance(self, by: timedelta) -> Self:
         """Moves the clock of every database forward, ``by`` 0 or more. The next ``settle`` handles what is due then.

@@ -154,8 +154,6 @@ class Scenario:
             if queue.waiting:
                 message = queue.waiting[0]
                 lines.append(f"{name} {message.number} {self._play(queue, message).value}")
-        if lines:
-            self._stage.reload_sessions()
         return lines
 
     # Results
