@@ -21,7 +21,7 @@ def test_hold_and_release(bothends: Cli, shelf: Shelf) -> None:
     assert "1 dead letter of 1 cause" in bothends("health", status=1)
     assert "ticket 7" in bothends("dead", "list", "--group", "fingerprint")
     assert bothends.json("dead", "release", "8f31")["released"]
-    assert "2 dead letters of 2 causes (for 3 d, owner: team-stock)" in bothends("health", status=1)
+    assert "2 dead letters of 2 causes (problem began 3 d ago, owner: team-stock)" in bothends("health", status=1)
 
 
 def test_a_job_is_left_to_workers_and_cancelled(bothends: Cli, shelf: Shelf) -> None:

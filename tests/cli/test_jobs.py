@@ -1,5 +1,6 @@
 """Operators see jobs."""
 
+import re
 from pathlib import Path
 
 from tests.admin.shelf import Shelf
@@ -21,3 +22,13 @@ def test_a_job_that_a_worker_has_started_can_be_paused(bothends: Cli, project: P
     assert "is paused" in bothends("consumers", "pause", "inventory.count", "--yes")
     assert "is running" in bothends("consumers", "resume", "inventory.count", "--yes")
     assert [row["processed"] for row in bothends.json("consumers", "list") if row["consumer"] == "inventory.count"] == [0]
+
+
+def test_status_shows_all_times_of_a_job_in_its_time_zone(bothends: Cli, project: Path, shelf: Shelf) -> None:
+    job = 'inventory.job("count", cron="30 2 * * *", timezone="Asia/Tokyo")(lambda run: None)\n'
+    (project / "shop.py").write_text(SHOP + job)
+    shelf.consumer("inventory.count")
+    shelf.inbox("2026-01-03T17:30:00Z", "p", consumer="inventory.count")
+    shelf.parked("2026-01-04T17:30:00Z", consumer="inventory.count")
+    times = r"last success 2026-01-04T02:30:00\+09:00, next \S+\+09:00; open: 2026-01-05T02:30:00\+09:00"
+    assert re.search(times, bothends("status"))

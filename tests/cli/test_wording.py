@@ -19,14 +19,29 @@ def test_an_outbox_with_held_events_is_not_drained(bothends: Cli, shelf: Shelf) 
     assert ", drained; 1 relay\n" in bothends("status")
 
 
+def test_an_empty_outbox_does_not_speak_for_the_consumers(bothends: Cli, shelf: Shelf) -> None:
+    assert "\n  nothing waits in the outbox\n" in bothends("status")
+
+
+def test_a_consumer_that_is_not_declared_has_a_next_step(bothends: Cli, shelf: Shelf) -> None:
+    shelf.consumer("inventory.gone")
+    step = "  if a consumer was removed permanently, run: bothends consumers forget inventory.gone"
+    assert f"not declared in this application: inventory.gone\n{step}" in bothends("status")
+
+
 def test_what_relays_read_is_said_where_it_is_not_simply_the_table(bothends: Cli, shelf: Shelf) -> None:
     shelf.relay("one", left_s=60)
     assert "poll" not in bothends("status")
     shelf.relay("two", left_s=60, wants="auto", reason="the role has no REPLICATION attribute")
+    shelf.relay("six", left_s=60, wants="auto", reason="the relay that is to read the log still polls")
+    shelf.relay("seven", left_s=60, wants="wal", reason="the role has no REPLICATION attribute")
     shelf.relay("three", left_s=60, wants="wal", source="wal")
     for name in ("four", "five"):
         shelf.relay(name, left_s=60, wants="wal", source="standby", reason="another relay reads the log")
     said = bothends("status")
+    normal = "  1 relay polls the outbox table, which is normal and needs no action"
+    assert f"{normal} (the role has no REPLICATION attribute)\n" in said
+    assert f"{normal} (no relay is reading the WAL)\n" in said
     assert "  1 relay polls: the role has no REPLICATION attribute\n" in said
     assert "  1 relay reads the write-ahead log (wal)\n" in said
     assert "  2 relays stand by: another relay reads the log\n" in said

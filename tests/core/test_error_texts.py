@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from bothends import Permanent, Retry, RetryAfter
+from bothends import Permanent, Retry, RetryAfter, Unavailable
 from bothends.core import error_texts
 from bothends.core.consuming import decide_failure
 from bothends.core.error_texts import TRACEBACK_MAX, describe_error, quote_error, traceback_of
@@ -33,6 +33,7 @@ def noted(error, *notes):
 PLACES = {
     "text": ValueError,
     "cause": lambda text: caused(KeyError(), ValueError(text)),
+    "outage": lambda text: caused(Unavailable("smtp"), OSError(text)),
     "member": lambda text: ExceptionGroup("two", [KeyError(), ValueError(text)]),
     "note": lambda text: noted(KeyError(), text),
     "quoted": lambda text: Undecodable(f"the upcaster raised {quote_error(ValueError(text))}"),
@@ -84,6 +85,15 @@ def test_a_text_that_is_too_long_to_search_is_hidden_and_its_traceback_stays():
     assert describe_error(raised.value, hide) == "ValueError: [redacted: more than 20,000 characters]"
     assert "in test_a_text_that_is_too_long" in traceback_of(raised.value, hide)
     assert describe_error(ValueError("x" * SEARCHED_MAX), hide).endswith("xxx")
+
+
+def test_the_line_of_an_outage_names_its_cause_and_keeps_its_fingerprint():
+    errors = [Unavailable("smtp"), caused(Unavailable("smtp"), OSError("535 wrong\npassword"))]
+    bare, chained = (decide_failure(Retry(), error, attempts=0) for error in errors)
+    assert (bare.error, chained.error) == ("Unavailable: smtp", "Unavailable: smtp (caused by OSError: 535 wrong password)")
+    assert bare.fingerprint == chained.fingerprint
+    assert len(describe_error(caused(Unavailable("smtp"), OSError(HUGE)))) == error_texts.ERROR_MAX
+    assert describe_error(caused(ValueError("no"), OSError("535"))) == "ValueError: no"
 
 
 def test_a_traceback_has_causes_members_and_notes():

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from bothends.core import sources
 from bothends.engine.relay import events
 from bothends.engine.worker.events import BatchHandled, MessageFailed
 from bothends.runtime import counters as counting
@@ -46,6 +47,20 @@ def test_what_a_relay_reads_is_said_with_the_reason(caplog: pytest.LogCaptureFix
     assert said(caplog, "source", "reason", "relay") == [
         ("relay_source", "wal", None, None),
         ("relay_source", "poll", "the slot was dropped", None),
+    ]
+
+
+def test_a_relay_that_may_poll_logs_one_line_which_asks_for_nothing(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO", "bothends")
+    counters, final = MessageCountLogger(60), sources.WalUnavailableReason.WAL_LEVEL.text
+    for reason in (sources.LEAD, sources.BEGINS, final):
+        counters.observe(events.RelaySourceSwitchNotice(7, "poll", reason, is_wal_optional=True))
+    counters.observe(events.RelaySourceSwitchNotice(8, "poll", final))
+    counters.observe(events.RelaySourceSwitchNotice(9, "standby", sources.STANDS_BY, is_wal_optional=True))
+    assert said(caplog, "reason", "effect") == [
+        ("relay_source", final, "the relay polls the outbox table, which is normal and needs no action"),
+        ("relay_source", final, None),
+        ("relay_source", sources.STANDS_BY, None),
     ]
 
 

@@ -4,6 +4,7 @@ settings."""
 import shlex
 from collections import Counter
 from collections.abc import Sequence
+from datetime import datetime
 
 import typer
 
@@ -11,7 +12,7 @@ from bothends.admin.console import console
 from bothends.admin.health import findings
 from bothends.admin.running import longest_first, runs, which
 from bothends.admin.status import read
-from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus, Run
+from bothends.admin.status_types import AppStatus, ConsumerStatus, JobStatus, OutboxStatus, Run
 from bothends.base.config.resolving import app_name, shown, unknown_variables
 from bothends.cli.dead import ConsumerOption, Limit
 from bothends.cli.limits import describe_wait
@@ -19,6 +20,7 @@ from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import app_options, as_json, copyable, duration, echo, note, say, table
 from bothends.compat import json_fields
 from bothends.core.display import amount, size
+from bothends.core.sources import POLLING_IS_NORMAL, shown_reason
 from bothends.features.outages.status_hooks import describe_outage
 from bothends.features.requests.operations import command_findings
 from bothends.features.wiring import status_hooks
@@ -49,7 +51,7 @@ def status(app: AppArgument = None, app_option: AppOption = None, service: Servi
         else:
             _print_outbox(outbox)
     say()
-    _print_consumers(numbers)
+    _print_consumers(numbers, app or app_option)
     for consumer in numbers["consumers"]:
         _print_details(consumer, app or app_option)
     print_long_runs(numbers["consumers"], app or app_option)
@@ -81,11 +83,11 @@ def _print_outbox(outbox: OutboxStatus) -> None:
     table(
         ("topic", "waiting", "oldest", "held", "dead"),
         [[t["topic"], t["waiting"], duration(t["oldest_age_s"]), t["held"], t["dead"]] for t in outbox["topics"]],
-        empty=f"  nothing waits{where}",
+        empty=f"  nothing waits{where or ' in the outbox'}",
     )
 
 
-def _print_consumers(numbers: AppStatus) -> None:
+def _print_consumers(numbers: AppStatus, app: str | None) -> None:
     """Prints the table of consumers, with the most waiting messages first, and names the consumers that no worker of this
     application serves."""
     table(
@@ -115,6 +117,8 @@ def _print_consumers(numbers: AppStatus) -> None:
             say(f"{state}: {', '.join(names)}")
     if names := [consumer["consumer"] for consumer in numbers["consumers"] if not consumer["declared"]]:
         say(f"not declared in this application: {', '.join(names)}")
+        name = shlex.quote(names[0]) if len(names) == 1 else "NAME"
+        say(f"  if a consumer was removed permanently, run: bothends consumers forget {name}{app_options(app)}")
     for finding in numbers["left_behind"]:
         say(f"{finding['where']}: {finding['what']}")
 
@@ -123,9 +127,10 @@ def _print_details(consumer: ConsumerStatus, app: str | None) -> None:
     """Prints the details of a consumer's status that have no column in the table: its job, problems, waits and ignored
     types."""
     if job := consumer.get("job"):
+        unfinished = f"; open: {_run_time(job, job['open'])} {job['error']}".rstrip() if job["open"] else ""
         say(
-            f"job {consumer['consumer']} ({job['schedule']}): last success {job['last_success'] or 'none'}, "
-            f"next {job['next']}" + (f"; open: {job['open']} {job['error']}".rstrip() if job["open"] else "")
+            f"job {consumer['consumer']} ({job['schedule']}): last success {_run_time(job, job['last_success'] or 'none')}, "
+            f"next {job['next']}{unfinished}"
         )
     for trouble in consumer["troubles"]:
         say(f"{consumer['consumer']}: {trouble['what']}")
@@ -151,6 +156,15 @@ def _print_details(consumer: ConsumerStatus, app: str | None) -> None:
         say(f"{consumer['consumer']} ignored types without a handler: {_first_types(ignored)}{never_received}")
         command = f"bothends consumers reset {consumer['consumer']} --to earliest{app_options(app)}"
         say(f"  to handle these events after you add a handler: {command}")
+
+
+def _run_time(job: JobStatus, run_id: str) -> str:
+    """Returns a run's planned time, which is its id in UTC, with the same UTC offset as the job's next time. Returns any other
+    text unchanged."""
+    try:
+        return datetime.fromisoformat(run_id).astimezone(datetime.fromisoformat(job["next"]).tzinfo).isoformat()
+    except ValueError:
+        return run_id
 
 
 def _print_verified(consumers: list[ConsumerStatus], *, keeps: bool) -> None:
@@ -194,9 +208,14 @@ def _first_types(types: list[str]) -> str:
 
 def _print_sources(outbox: OutboxStatus) -> None:
     """Prints from where the relays read, with the reason if it is not the table, and how much log their slots retain."""
-    reading = Counter((relay["source"], relay["reason"]) for relay in outbox["relays"])
-    for (source, reason), count in sorted(reading.items()):
-        if source != "poll" or reason:
+    reading = Counter(
+        (relay["source"], shown_reason(relay["reason"]), (relay["source"], relay["wants"]) == ("poll", "auto"))
+        for relay in outbox["relays"]
+    )
+    for (source, reason, is_normal), count in sorted(reading.items()):
+        if is_normal and reason:
+            say(f"  {amount(count, 'relay polls', 'relays poll')} the outbox table, {POLLING_IS_NORMAL} ({reason})")
+        elif source != "poll" or reason:
             what = {"poll": "polls", "standby": "stands by"}.get(source, f"reads the write-ahead log ({source})")
             several = {"poll": "poll", "standby": "stand by"}.get(source, f"read the write-ahead log ({source})")
             say(f"  {amount(count, f'relay {what}', f'relays {several}')}" + (f": {reason}" if reason else ""))
@@ -255,7 +274,7 @@ def health(app: AppArgument = None, app_option: AppOption = None, service: Servi
         as_json({"ok": not problems, "findings": [problem.as_json() for problem in problems], "warnings": numbers["warnings"]})
     else:
         for problem in problems:
-            since = "" if problem.since_s is None else f"for {duration(problem.since_s)}"
+            since = "" if problem.since_s is None else f"problem began {duration(problem.since_s)} ago"
             about = ", ".join(filter(None, [since, problem.owner and f"owner: {problem.owner}"]))
             say(
                 f"{problem.where}: {problem.what}{about and f' ({about})'}\n  do: {problem.fix}"

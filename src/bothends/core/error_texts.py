@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from bothends.compat.moved_modules import recorded_path
 from bothends.core.redaction import SEARCHED_MAX
-from bothends.errors import BothendsError
+from bothends.errors import BothendsError, Unavailable
 
 ERROR_MAX = 500
 """The most characters in an error's one-line text. Longer texts are cut in the middle, since the advice is at the end."""
@@ -77,8 +77,13 @@ def quote_error(error: BaseException) -> str:
 
 def describe_error(error: BaseException, hide: Callable[[str], str] = str) -> str:
     """Describes an error in one line of limited length, redacted by ``hide``. The line may be cut, so it cannot be redacted
-    safely afterwards; use ``quote_error`` for that."""
-    line = " ".join(plain(_named(type(error).__name__, hide(text_of(error)))).split())
+    safely afterwards; use ``quote_error`` for that.
+
+    The text of ``Unavailable`` is only a system's name, so the line also describes the error that it was raised from.
+    """
+    line = _one_line(error, hide)
+    if isinstance(error, Unavailable) and error.__cause__ is not None:
+        line += f" (caused by {_one_line(error.__cause__, hide)})"
     return _cut(line, OWN_ERROR_MAX if isinstance(error, BothendsError) else ERROR_MAX)
 
 
@@ -112,6 +117,10 @@ def is_small(error: BaseException) -> bool:
         and all(len(_notes(chained)) < _NOTES_MAX for chained in errors)
         and sum(len(text_of(part)) for chained in errors for part in (chained, *_notes(chained))) <= SEARCHED_MAX
     )
+
+
+def _one_line(error: BaseException, hide: Callable[[str], str]) -> str:
+    return " ".join(plain(_named(type(error).__name__, hide(text_of(error)))).split())
 
 
 def _cut(text: str, most: int) -> str:

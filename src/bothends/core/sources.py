@@ -20,6 +20,13 @@ BEGINS, TAKES_OVER, STANDS_BY = "about to switch to the WAL", "takes over the sl
 SEAM, LEAD = "publishing older rows before it reads the WAL", "the relay that is to read the log still polls"
 ON_THE_WAY = frozenset({"", BEGINS, TAKES_OVER, STANDS_BY, SEAM, LEAD})
 """Reasons for polling that are no problem: this relay will soon read the log, or another one does."""
+POLLING_IS_NORMAL = "which is normal and needs no action"
+"""Added wherever a relay with ``relay_source=auto`` is reported to poll."""
+
+
+def shown_reason(stored: str) -> str:
+    """Returns the text that people are shown for a relay's stored reason. Releases compare the stored texts, so those stay."""
+    return "no relay is reading the WAL" if stored == LEAD else stored
 
 
 class WalUnavailableReason(enum.Enum):
@@ -31,7 +38,10 @@ class WalUnavailableReason(enum.Enum):
 
     STANDBY = "the server is a stand-by", "give relays the URL of the primary"
     OLD_SERVER = "the server is older than PostgreSQL 14", "upgrade the server, or set relay_source = poll"
-    WAL_LEVEL = "wal_level of the server is not logical", "set wal_level = logical on the server and restart it"
+    WAL_LEVEL = (
+        "wal_level of the server is not logical",
+        "set wal_level = logical on the server (on RDS and Aurora: rds.logical_replication = 1) and restart it",
+    )
     NO_PRIVILEGE = (
         "the role has no REPLICATION attribute",
         "let a superuser run `alter role ... replication` for the relay's role (on RDS: grant it rds_replication)",

@@ -11,6 +11,7 @@ from collections import Counter
 from dataclasses import dataclass
 
 from bothends.core.message_names import SUBTYPE_LABEL
+from bothends.core.sources import ON_THE_WAY, POLLING_IS_NORMAL, shown_reason
 from bothends.engine.relay import events as relayed
 from bothends.engine.worker.events import BatchHandled, MessageFailed
 from bothends.telemetry import logs, sentry
@@ -26,6 +27,16 @@ class _RepeatedFailureCount:
 
     at: float
     since: int = 0
+
+
+def _log_source(notice: relayed.RelaySourceSwitchNotice) -> None:
+    """Logs where a relay reads from. The steps on the way to reading the WAL are logged only at the debug level."""
+    polls, reason = notice.source == "poll", shown_reason(notice.reason) or None
+    if polls and reason and notice.reason in ON_THE_WAY:
+        _log.debug("relay_source", source=notice.source, reason=reason)
+    else:
+        effect = f"the relay polls the outbox table, {POLLING_IS_NORMAL}" if polls and notice.is_wal_optional else None
+        _log.info("relay_source", source=notice.source, reason=reason, effect=effect)
 
 
 class MessageCountLogger:
@@ -49,7 +60,7 @@ class MessageCountLogger:
             with self._lock:
                 self._published += record.records
         elif isinstance(record, relayed.RelaySourceSwitchNotice):
-            _log.info("relay_source", source=record.source, reason=record.reason or None)
+            _log_source(record)
         elif isinstance(record, relayed.OutboxEventDeadLettered):
             _log.warning("event_dead", **record._asdict())
             if (reporting := sentry.active()) is not None:

@@ -26,6 +26,8 @@ class RelaySourceSwitchNotice(NamedTuple):
     source: str
     reason: str
     """Why the relay does not use the configured source. Must not contain event data."""
+    is_wal_optional: bool = False
+    """Whether the relay has ``relay_source=auto``, so that polling is not a problem."""
 
 
 class RelayLeaseLostNotice(NamedTuple):

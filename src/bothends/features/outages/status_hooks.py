@@ -25,7 +25,8 @@ class OutageStatusHooks(StatusHooks):
         problems = []
         for outage in consumer["outages"] if consumer["parked"] or consumer["waiting"] else ():
             if outage["state"] != "retrying" or outage["age_s"] >= BLIP_S:
-                fix = f"check whether that system is up; `bothends keys list --consumer {name}` shows what is waiting"
+                fix = "check whether that system is up; the error is in the workers' log, and "
+                fix += f"`bothends keys list --consumer {name}` shows what is waiting"
                 fix += f". `bothends consumers resume {name}` retries immediately" if outage["state"] == "probing" else ""
                 problems.append(ConsumerProblem(describe_outage(outage), fix, "system_unavailable", outage["age_s"]))
         return problems

@@ -213,7 +213,7 @@ class WalSource(OutboxTableSource):
     def _report_source_change(self) -> None:
         if self._reported_source != (self.name, self.fallback_reason):
             self._reported_source = (self.name, self.fallback_reason)
-            self._observe(RelaySourceSwitchNotice(self._me, self.name, self.fallback_reason))
+            self._observe(RelaySourceSwitchNotice(self._me, self.name, self.fallback_reason, not self._has_permanent_slot))
 
     # Each iteration of the relay's loop
 
