@@ -1,5 +1,10 @@
 """What the pages say where a person who is new to them has hesitated."""
 
+import json
+
+import pytest
+
+from bothends.core.error_texts import traceback_of
 from tests.web.conftest import one_store
 from tests.web.shop import CAUSE, Shop
 
@@ -41,3 +46,44 @@ def test_keys_that_only_wait_for_a_retry_are_no_warning(new_shop: Shop) -> None:
         new_shop.shelf.parked(state, state.encode())
         page = new_shop.client().get("/").text
         assert ('<b class="warn">' in page) == ('warn" data-name="Waiting keys"' in page) == (state == "held")
+
+
+def test_an_edit_says_what_stays_and_that_the_message_has_not_run_yet(shop: Shop) -> None:
+    client = shop.client()
+    assert "keeps its id and its key" in client.get(f"{LETTER}/edit").text
+    assert (
+        "<b>Your changes cannot be saved:</b> the body does not match"
+        in client.post(f"{LETTER}/edit", data={"body": "{}"}).text
+    )
+    body = client.get(f"/api{LETTER}").json()["editable"].replace('"a"', '"b"')
+    answer = client.post(f"/api{LETTER}/edit", json={"body": body, "then": "redrive"})
+    assert "Dead letter 1 was saved with the new body, and is queued for a worker to handle." in answer.text
+
+
+def test_a_bulk_redrive_reminds_of_the_workers_old_code(shop: Shop) -> None:
+    assert "restart the workers with the new code first" in shop.client().get("/redrive", params=CAUSE).text
+
+
+def test_the_audit_log_repeats_no_word_and_shows_no_python_list(shop: Shop) -> None:
+    page = shop.client().get("/audit").text
+    assert '/jobs/inventory/1">job 1</a>' in page
+    assert "<span>consumers: inventory.stock</span>" in page
+
+
+def test_the_frames_of_the_original_exception_are_marked(shop: Shop) -> None:
+    def send() -> None:
+        raise OSError("refused")
+
+    def handle() -> None:
+        try:
+            send()
+        except OSError as error:
+            raise ValueError("no") from error
+
+    with pytest.raises(ValueError) as raised:
+        handle()
+    history = [{"at": "2026-01-01T00:00:00Z", "attempt": 1, "error": "ValueError: no", "traceback": traceback_of(raised.value)}]
+    shop.shelf.sql("update {s}.dead_letters set history = :history", history=json.dumps(history))
+    page = shop.client().get(LETTER).text
+    final, original = page.partition("Details of 1 failed attempt")[0].split("Original exception: <b>OSError</b>")
+    assert ("raise ValueError" in final, "raise OSError" in final, "raise OSError" in original) == (True, False, True)

@@ -23,6 +23,11 @@ from bothends.web import lost_events as resending
 from bothends.web.backend import DashboardRequestContext
 from bothends.web.bodies import EditedMessageBody, edited
 
+_REDRIVE_OUTCOMES = {
+    "redriven": "queued for a worker to handle",
+    "already_waiting": "already waiting",
+    "already_done": "already done",
+}
 _CHANGED = "has changed since you loaded it, possibly because you submitted twice. This request changed nothing."
 
 
@@ -86,7 +91,7 @@ def redrive(visit: DashboardRequestContext, asked: inputs.Redrive) -> OperatorAc
 
     def steps(admin: AdminSteps) -> Steps[tuple[str, bool]]:
         outcome = yield from redrive_letter(admin, asked.id, visit.actor(asked.reason), decisions)
-        return f"is {outcome.replace('_', ' ')}.", outcome == "redriven"
+        return f"is {_REDRIVE_OUTCOMES[outcome]}.", outcome == "redriven"
 
     return _on_letter(visit, asked, steps)
 
@@ -102,7 +107,7 @@ def edit(visit: DashboardRequestContext, asked: inputs.Edit) -> OperatorActionRe
         if asked.then == "save":
             return "was saved with the new body.", changed
         outcome = yield from redrive_letter(admin, asked.id, who)
-        return f"was saved with the new body, and is {outcome.replace('_', ' ')}.", True
+        return f"was saved with the new body, and is {_REDRIVE_OUTCOMES[outcome]}.", True
 
     return _with_diff(new, asked.then, lambda: _on_letter(visit, asked, steps))
 

@@ -24,10 +24,16 @@ import jinja2
 from bothends.base.config.settings import DECLARED
 from bothends.core.command_texts import argument, code_apart
 from bothends.core.display import escape_for_terminal, size
+from bothends.core.sources import shown_reason
 from bothends.errors import hint
 
 _TYPES = {"css": "text/css", "js": "text/javascript", "svg": "image/svg+xml", "txt": "text/plain"}
 _FRAME = re.compile(r'^[ |]* File "(.*)", line (\d+), in (.*)(?:\n[ |]* {4}(?!File ")(\S.*))?', re.MULTILINE)
+_NEXT_EXCEPTION = re.compile(r"^(?=[ |]*(?:Traceback \(most recent call last\):|-{16} \d+ -{16})$)", re.MULTILINE)
+_CHAINED = re.compile(
+    r"^[ |]*(?:The above exception was the direct cause|During handling of the above exception)", re.MULTILINE
+)
+_EXCEPTION_NAME = re.compile(r"^(?:  \| )*([\w.<>]+)(?::|$)", re.MULTILINE)
 _LIBRARY = re.compile(r"/(site-packages|dist-packages|lib/python3\.\d+)/|^<")
 _JSON = re.compile(r'(?P<name>"(?:[^"\\]|\\.)*"(?=:))|(?P<string>"(?:[^"\\]|\\.)*")|(?P<value>[-\w.+]+)|[^-"\w]+')
 _CSV = (
@@ -109,6 +115,8 @@ def _templates() -> jinja2.Environment:
         argument=argument,
         size=size,
         frames=frames,
+        listed=listed,
+        shown_reason=shown_reason,
         json_parts=json_parts,
         curve=curve,
         diagram=diagram,
@@ -166,12 +174,26 @@ def sentence(text: str) -> list[str]:
 
 
 def frames(traceback: str) -> list[dict[str, str]]:
-    """Returns the frames of the user's own code, the innermost first."""
-    return [
-        {"file": "/".join(file.split("/")[-2:]), "line": line, "function": function, "code": code}
-        for file, line, function, code in reversed(_FRAME.findall(traceback))
-        if not _LIBRARY.search(file)
-    ][:10]
+    """Returns the frames of the user's own code, the innermost first. In a chain of exceptions, the first frame of each
+    exception that led to another has that exception's name as ``original``."""
+    found = []
+    for part in reversed(_NEXT_EXCEPTION.split(traceback)):
+        own = [
+            {"file": "/".join(file.split("/")[-2:]), "line": line, "function": function, "code": code, "original": ""}
+            for file, line, function, code in reversed(_FRAME.findall(part))
+            if not _LIBRARY.search(file)
+        ]
+        if own and _CHAINED.search(part) and (name := _EXCEPTION_NAME.search(part)):
+            own[0]["original"] = name[1]
+        found += own
+    return found[:10]
+
+
+def listed(value: object) -> str:
+    """Formats a JSON value without Python's brackets and quotes."""
+    if isinstance(value, Mapping):
+        return ", ".join(f"{name}={listed(member)}" for name, member in value.items())
+    return ", ".join(map(listed, value)) if isinstance(value, list) else str(value)
 
 
 def json_parts(text: str) -> list[tuple[str | None, str]]:
