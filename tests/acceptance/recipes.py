@@ -1,4 +1,4 @@
-"""Takes the programs out of a reference page, and lets them be killed just before and just after chosen commits."""
+"""Takes the programs out of a page of the manual, and lets them be killed just before and just after chosen commits."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ def kill(session):
 """
 
 
-def write_files(page: str, folder: Path, replace: Mapping[str, str]) -> None:
-    for block in blocks(ROOT / "docs/reference" / page):
+def write_files(page: str, folder: Path, replace: Mapping[str, str], *, section: str = "reference") -> None:
+    for block in blocks(ROOT / "docs" / section / page):
         if block.file is not None:
             text = block.text
             for written, there in replace.items():

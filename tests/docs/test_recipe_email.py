@@ -7,6 +7,7 @@ import pytest
 
 from bothends.testing import Harness
 from tests.acceptance.recipes import write_files
+from tests.docs.pages import ROOT
 from tests.docs.recipe_servers import Deployment, SmtpServer, add, edit, elapsed_s, importing
 from tests.waiting import HANG_S
 
@@ -25,7 +26,7 @@ def certificate(tmp_path_factory):
 
 @pytest.fixture
 def stopped_server(certificate, tmp_path, monkeypatch):
-    write_files("send-email.md", tmp_path, {"timeout=20": f"timeout={HANG_S}"})
+    write_files("send-email.md", tmp_path, {"timeout=20": f"timeout={HANG_S}"}, section="how-to")
     with SmtpServer(certificate) as server:
         settings = {"SMTP_HOST": "127.0.0.1", "SMTP_PORT": server.port, "SMTP_USER": "shop", "SMTP_PASSWORD": "secret"}
         for name, value in (settings | {"SSL_CERT_FILE": certificate}).items():
@@ -81,6 +82,25 @@ def test_a_4xx_reply_at_any_step_is_retried(server, h, send, step):
     server.script[step] = ["451 later", "421 closing"]
     send(ANN)
     assert (server.recipients, h.dead) == ([ANN], [])
+
+
+def test_a_4xx_reply_to_the_sender_is_a_deferral_and_no_outage(server, h, send):
+    server.script["MAIL"] = ["451 greylisted"] * 30
+    send(ANN)
+    assert [(dead.attempts, dead.error) for dead in h.dead] == [(30, "NotSent: 451 greylisted")]
+
+
+def test_a_failed_write_after_the_mail_does_not_send_it_again(server, tmp_path):
+    call = 'if_unknown="repeat")\n'
+    edit(tmp_path / "mailer.py", call, f'{call}    ctx.begin().execute("update no_such_table set mailed = true")\n')
+    with importing(tmp_path) as load, Harness((page := load("mailer")).mailer, servers=[server.address]) as h:
+        add(h, page.mailer, page.MailRequested(ANN, "Hello", "Hello"))
+        assert [dead.attempts for dead in h.settle().dead] == [30]
+    assert server.recipients == [ANN]
+
+
+def test_the_stop_timeout_covers_the_handler(page):
+    assert f"export BOTHENDS_STOP_TIMEOUT_S={page.mails.timeout_s:g}\n" in (ROOT / "docs/how-to/send-email.md").read_text()
 
 
 def test_a_mail_that_is_always_deferred_is_given_up_after_about_a_day(server, h, send):

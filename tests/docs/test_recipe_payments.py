@@ -15,6 +15,7 @@ import pytest
 from bothends import Service, StepFailed, TimedOut, event
 from bothends.testing import Harness
 from tests.acceptance.recipes import write_files
+from tests.docs.pages import ROOT
 from tests.docs.recipe_servers import Deployment, HttpRequest, LoopbackServer, add, edit, elapsed_s, importing
 from tests.waiting import HANG_S, until
 
@@ -71,7 +72,7 @@ class Provider(LoopbackServer):
 
 @pytest.fixture
 def stopped_provider(tmp_path, monkeypatch):
-    write_files("call-a-payment-provider.md", tmp_path, {"timeout=10": f"timeout={HANG_S}"})
+    write_files("call-a-payment-provider.md", tmp_path, {"timeout=10": f"timeout={HANG_S}"}, section="how-to")
     with Provider() as provider:
         monkeypatch.setenv("PROVIDER_URL", f"http://{provider.address}")
         monkeypatch.setenv("PROVIDER_TOKEN", "secret")
@@ -109,6 +110,11 @@ def order(load, h):
         return [finished.status for finished in h.settle().published(page.PaymentFinished)]
 
     return order
+
+
+def test_the_stop_timeout_covers_the_handlers(load):
+    [timeout_s] = {load("payments").charges.timeout_s, load("cards").cards.timeout_s}
+    assert f"export BOTHENDS_STOP_TIMEOUT_S={timeout_s:g}\n" in (ROOT / "docs/how-to/call-a-payment-provider.md").read_text()
 
 
 def test_a_decline_is_an_event_and_is_not_retried(provider, h, order):
@@ -272,7 +278,7 @@ def test_a_late_step_is_withdrawn_or_refunded(provider, checkout, status, charge
 
 
 def test_real_workers_share_the_limit_and_survive_each_failure_and_a_kill(provider, load, pg_database, tmp_path, monkeypatch):
-    edit(tmp_path / "provider.py", '"50/s"', '"1/h"')
+    edit(tmp_path / "provider.py", '"45/s"', '"1/h"')
     page, deployment = load("payments"), Deployment(pg_database, tmp_path, monkeypatch)
     with deployment.running("payments", "--processes 2"):
         deployment.add(page.payments, *(page.OrderPlaced(card, card, 1450) for card in CROWD))

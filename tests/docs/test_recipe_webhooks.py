@@ -61,7 +61,7 @@ def customers():
 @pytest.fixture
 def page(tmp_path, monkeypatch):
     monkeypatch.setenv("NO_PROXY", "*")
-    write_files("deliver-webhooks.md", tmp_path, {})
+    write_files("deliver-webhooks.md", tmp_path, {}, section="how-to")
     edit(tmp_path / "sender.py", "timeout(15)", f"timeout({HANG_S})")
     with importing(tmp_path) as load:
         yield load("sender")
