@@ -60,7 +60,32 @@ def test_held_dead_and_delayed_are_told_apart(shelf: Shelf) -> None:
     shelf.relay("one", left_s=3600, detail="topics unavailable: b (its queue is full)")
     found = shelf.run(outbox_status(shelf.admin))
     whats = [finding.what for finding in health.of_outbox("orders", found)]
-    assert "topic b does not accept events: topics unavailable: b (its queue is full)" in whats
+    assert "topic b does not accept events: its queue is full" in whats
+
+
+def unavailable_topics(shelf: Shelf) -> list[health.HealthFinding]:
+    findings = health.of_outbox("orders", shelf.run(outbox_status(shelf.admin)))
+    return [finding for finding in findings if finding.kind == "topic_unavailable"]
+
+
+def test_an_unavailable_topic_is_reported_with_its_own_reason_only(shelf: Shelf) -> None:
+    for number, topic in enumerate(("a", "a.b"), 1):
+        shelf.held(number, "unavailable", topic=topic)
+    shelf.relay("one", left_s=3600, detail="topics unavailable: a (denied (403); grant it); a.b (its queue is f")
+    assert [finding.what for finding in unavailable_topics(shelf)] == [
+        "topic a does not accept events: denied (403); grant it",
+        "topic a.b does not accept events: its queue is f",
+    ]
+
+
+def test_the_calls_that_celerys_broker_does_not_take_are_one_finding(shelf: Shelf) -> None:
+    topics = [f"celery.default.task{number}" for number in range(5)]
+    for number, topic in enumerate(topics, 1):
+        shelf.held(number, "unavailable", topic=topic)
+    shelf.relay("one", left_s=3600, detail="topics unavailable: " + "; ".join(f"{topic} (refused)" for topic in topics))
+    [finding] = unavailable_topics(shelf)
+    assert finding.what == f"Celery calls are held in the outbox ({', '.join(topics[:3])} and 2 more): refused"
+    assert "topics create" not in finding.fix
 
 
 def test_a_live_relay_is_listed_and_a_dead_one_is_not(shelf: Shelf) -> None:

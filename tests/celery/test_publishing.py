@@ -1,8 +1,14 @@
 """What the relay gives to Celery's broker, and what operators see while calls wait."""
 
-import pytest
+from contextlib import closing
 
+import pytest
+from celery import Celery
+
+from bothends.celery.publishing import CeleryBroker
+from tests.brokers.test_redis import Server
 from tests.celery.project import first_argument
+from tests.ports import reserved_port
 from tests.releases.listed import BY_VERSION
 
 HANDLER = """
@@ -105,6 +111,8 @@ def test_while_the_broker_is_down_calls_wait_in_view_and_events_flow(project, pr
     health = project.manage("bothends", "health", status=1)
     assert topic in health
     assert "bothends doctor`" in health
+    assert "Celery calls are held" in health
+    assert "topics create" not in health
     assert topic in project.manage("bothends", "metrics")
     doctor = project.manage("bothends", "doctor", status=1, BROKER=url)
     assert "cannot be reached, so calls wait in the outbox" in " ".join(doctor.split())
@@ -135,6 +143,49 @@ def test_doctor_names_a_result_backend_on_the_brokers_server(on_redis):
     output = on_redis.manage("check", "--deploy", "--database", "default", "--fail-level", "CRITICAL")
     assert "bothends.celery-result-backend" in output
     assert "bothends.celery-broker" not in output
+
+
+def test_with_ignored_results_a_call_needs_no_result_backend_and_doctor_does_not_warn(on_redis, proxy_before):
+    proxy, url = proxy_before(on_redis.broker)
+    on_redis.settings(f"CELERY_BROKER_URL = CELERY_RESULT_BACKEND = {url!r}; CELERY_TASK_IGNORE_RESULT = True")
+    on_redis.migrate()
+    proxy.cut("server")
+    on_redis.script("with transaction.atomic(): note.delay('waits')")
+    assert on_redis.stored() == ["note"]
+    report = on_redis.json("doctor", status=1)
+    rules = [risk["rule"] for risk in report["risks"] if risk["where"].startswith("celery")]
+    assert rules == ["celery-broker"]
+
+
+def test_doctor_names_celerys_broker(project):
+    project.migrate()
+    ignored = [f"--ignore={rule}" for rule in ("topic", "persistence", "fsync", "broker-fsync")]  # test servers are not durable
+    output = project.manage("bothends", "doctor", *ignored)
+    assert f"celery broker {project.broker.partition(':')[0]}://" in output
+
+
+DURABLE = ("--appendfsync", "always")
+NOT_SHOWN = [("unknown", "eviction"), ("unknown", "fsync")]
+
+
+@pytest.mark.needs("redis")
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        pytest.param(DURABLE, [], id="durable"),
+        pytest.param((), [("warning", "fsync")], id="everysec"),
+        pytest.param(("--appendonly", "no"), [("error", "persistence"), ("unknown", "fsync")], id="default"),
+        pytest.param((*DURABLE, "--maxmemory-policy", "allkeys-lru"), [("error", "eviction")], id="cache"),
+        pytest.param(("--rename-command", "CONFIG", ""), [("unknown", "fsync")], id="no-config"),
+        pytest.param(("--user", "default", "on", "nopass", "~*", "&*", "+@all", "-@dangerous"), NOT_SHOWN, id="no-info"),
+        pytest.param(("--rename-command", "INFO", "", "--rename-command", "TIME", ""), NOT_SHOWN, id="info-removed"),
+    ],
+)
+def test_doctor_reports_a_redis_that_can_lose_calls(tmp_path, options, expected):
+    with reserved_port() as port, closing(Server(tmp_path, port, *options)) as server:
+        risks = CeleryBroker(Celery(broker=server.url, set_as_current=False)).risks()
+    assert [(risk.level, risk.rule) for risk in risks] == expected
+    assert not any("persistence=unchecked" in risk.fix for risk in risks)  # Celery's URL has no such option
 
 
 @pytest.mark.parametrize("release", [None, pytest.param("0.3.0", marks=pytest.mark.history)])

@@ -71,8 +71,8 @@ def examine(console: AdminSession, service: str | None, outage_s: float) -> Exam
                 broker = console.answering_broker(chosen)
                 risks += broker.risks()
                 brokers[chosen.name] = broker
-        if chosen.second_broker is not None:
-            examined[f"{chosen.second_broker.name} of {chosen.name}"] = chosen.second_broker.risks()
+        if (second := chosen.second_broker) is not None:
+            examined.setdefault(f"{second.name} broker {second.masked_url()}", []).extend(second.risks())
         if settings.registry_url or any(map(_reads_avro, app.declared(chosen.name))):
             registry = ConfluentRegistryClient(settings.registry_url)
             examined[f"registry {registry.url or f'of {chosen.name}'}"] = list(_registry_risks(registry))

@@ -1,5 +1,6 @@
 """Finds the problems that need an operator now, each with its fix, in the result of ``status.read``."""
 
+import re
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Literal, NamedTuple, Self
@@ -8,6 +9,7 @@ from bothends.admin.hooks import ConsumerProblem, StatusHooks
 from bothends.admin.status_types import AppStatus, ConsumerNumbers, ConsumerStatus, Finding, OutboxNumbers
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.display import amount, size
+from bothends.core.message_names import CELERY_TOPICS
 from bothends.core.sources import ON_THE_WAY, poll_reason_of
 from bothends.errors import hint
 from bothends.stores.operations.consumer_counts import HourCounts
@@ -156,17 +158,11 @@ def of_outbox(name: str, status: OutboxNumbers) -> list[HealthFinding]:
 
 def _of_topics(name: str, status: OutboxNumbers) -> list[HealthFinding]:
     """Finds topics that do not accept events, and events that the relay has given up."""
-    results = []
+    results = _of_celery_calls(name, status)
     for topic in status["topics"]:
-        if topic.get("unavailable"):
-            why = next(
-                (
-                    f"does not accept events: {relay['detail']}"
-                    for relay in status["relays"]
-                    if topic["topic"] in relay["detail"]
-                ),
-                "is missing or has no leader, or access to it is denied",
-            )
+        if topic.get("unavailable") and not topic["topic"].startswith(CELERY_TOPICS):
+            reason = _reason_of([topic["topic"]], status["relays"])
+            why = f"does not accept events: {reason}" if reason else "is missing or has no leader, or access to it is denied"
             fix = "`bothends doctor` finds unreachable brokers and missing topics; `bothends topics create` adds topics"
             results.append(
                 HealthFinding(name, f"topic {topic['topic']} {why}", fix, "topic_unavailable", topic["oldest_age_s"])
@@ -181,6 +177,33 @@ def _of_topics(name: str, status: OutboxNumbers) -> list[HealthFinding]:
                 )
             )
     return results
+
+
+def _of_celery_calls(name: str, status: OutboxNumbers) -> list[HealthFinding]:
+    """Finds calls that Celery's broker does not accept. Each task has a topic of its own, so all topics share one finding."""
+    held = [topic for topic in status["topics"] if topic.get("unavailable") and topic["topic"].startswith(CELERY_TOPICS)]
+    if not held:
+        return []
+    topics = [topic["topic"] for topic in held]
+    listed = ", ".join(topics[:3]) + (f" and {len(topics) - 3} more" if len(topics) > 3 else "")
+    reason = _reason_of(topics, status["relays"]) or "Celery's broker did not accept them"
+    return [
+        HealthFinding(
+            name,
+            f"Celery calls are held in the outbox ({listed}): {reason}",
+            "check that Celery's broker is reachable (`bothends doctor`) and that the queue is not full; the relay retries "
+            "automatically",
+            "topic_unavailable",
+            max(topic["oldest_age_s"] or 0.0 for topic in held),
+        )
+    ]
+
+
+def _reason_of(topics: Sequence[str], relays: Sequence[LiveRelayInfo]) -> str | None:
+    """Returns the first reason that a relay gives for one of ``topics``. A relay's detail has the form
+    ``topics unavailable: a (reason); b (reason)``, and may be cut off anywhere."""
+    pattern = re.compile(rf"[:;] (?:{'|'.join(map(re.escape, topics))}) \((.*?)(?:\); \S+(?: \(|$)|\)?$)", re.DOTALL)
+    return next((found[1] for relay in relays if (found := pattern.search(relay["detail"]))), None)
 
 
 def _polls(name: str, relay: LiveRelayInfo) -> list[HealthFinding]:

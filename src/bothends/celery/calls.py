@@ -12,9 +12,9 @@ from kombu.utils import json
 
 from bothends.base.events import TOPIC_MAX
 from bothends.base.ids import uuid7
+from bothends.core.message_names import CELERY_TOPICS
 from bothends.errors import InvalidEvent
 
-CELERY_TOPICS = "celery."
 CALL_HEADER = "bothends_call"
 """The header with the id of the call. All copies of a message have the same."""
 PUBLISH_HEADER = "bothends_publish"

@@ -5,7 +5,7 @@ import struct
 import threading
 import time
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -15,10 +15,10 @@ from kombu import Producer, Queue
 
 from bothends.base.config.urls import mask
 from bothends.brokers.contract import BatchReport, Outgoing, Publisher
-from bothends.celery.calls import CELERY_TOPICS, PUBLISH_HEADER, decode_call, publish_arguments
+from bothends.celery.calls import PUBLISH_HEADER, decode_call, publish_arguments
 from bothends.celery.database import NAME
 from bothends.core.error_texts import describe_error
-from bothends.core.message_names import CELERY_TASK_TYPE
+from bothends.core.message_names import CELERY_TASK_TYPE, CELERY_TOPICS
 from bothends.core.risks import ConfigurationRisk
 from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, PublishError
@@ -40,6 +40,9 @@ class CeleryBroker:
     def __init__(self, app: Any) -> None:
         self._app = app
 
+    def masked_url(self) -> str:
+        return mask(self._app.connection_for_write().as_uri())
+
     def has_topic(self, topic: str) -> bool:
         return topic.startswith(CELERY_TOPICS)
 
@@ -58,14 +61,15 @@ class CeleryBroker:
         backend = urlsplit(str(self._app.conf.result_backend or ""))
         default_port = broker.transport.default_port
         is_same_server = (backend.hostname, backend.port or default_port) == (broker.hostname, broker.port or default_port)
-        if backend.scheme == "rpc" or (backend.hostname and is_same_server):
+        if not self._app.conf.task_ignore_result and (backend.scheme == "rpc" or (backend.hostname and is_same_server)):
             what = "the result backend is on the broker's server, so delay() still blocks or fails while that server is down"
-            fix = "store results elsewhere, or set task_ignore_result; groups and chords always need the backend"
+            fix = "store results elsewhere, or set task_ignore_result; send_task(), groups and chords still need the backend"
             risks.append(ConfigurationRisk("warning", "celery-result-backend", what, fix))
         try:
-            KombuChannel(self._app).close()
+            with closing(KombuChannel(self._app)) as channel:
+                risks += channel.durability_risks()
         except Exception as error:  # each kombu transport has errors of its own
-            what = f"{mask(broker.as_uri())} cannot be reached, so calls wait in the outbox: {describe_error(error)}"
+            what = f"{self.masked_url()} cannot be reached, so calls wait in the outbox: {describe_error(error)}"
             risks.append(ConfigurationRisk("error", "celery-broker", what, "start it, or correct Celery's broker_url"))
         return risks
 
@@ -117,6 +121,14 @@ class KombuChannel:
                 self._last_tag += 1
         while self._unconfirmed:
             self._connection.drain_events(timeout=_ANSWER_S)
+
+    def durability_risks(self) -> list[ConfigurationRisk]:
+        """Returns the settings with which a Redis server can lose calls. The connection must be closed afterwards."""
+        if self._connection.transport.driver_type != "redis":
+            return []
+        from bothends.brokers.redis.client import durability_risks  # redis-py is optional
+
+        return durability_risks(self._producer.channel.client, "use `bothends doctor --ignore persistence`")
 
     def _note_returned(self, error: Exception, exchange: str, routing_key: str, message: Any) -> None:
         self._returned.add(message.headers[PUBLISH_HEADER])  # the confirm of this message follows

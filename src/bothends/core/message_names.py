@@ -11,6 +11,8 @@ from bothends.message import Message
 
 TASK_TYPE = "django.task"
 CELERY_TASK_TYPE = "celery.task"
+CELERY_TOPICS = "celery."
+"""The prefix of the topics under which Celery calls wait in the outbox. No broker has these topics."""
 TASK_TYPES = (TASK_TYPE, CELERY_TASK_TYPE)
 SUBTYPE_LABEL = "task"
 """What logs and findings call a subtype."""

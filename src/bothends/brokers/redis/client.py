@@ -24,6 +24,13 @@ from bothends.errors import Blame, PublishError
 ANSWER_S = 2.0
 """Seconds after which a server that has not answered counts as unreachable. This is shorter than any lease."""
 _KEYS = "~bothends:* and ~TOPIC:* for each topic"
+_DURABILITY_RULES = ("persistence", "eviction", "fsync", "asynchronous-standby")
+_INFO_DENIED = ConfigurationRisk(
+    "unknown",
+    "eviction",
+    "INFO is denied, so bothends cannot check whether the server evicts keys or loses them on restart",
+    "grant +info, or make sure that appendonly is yes and that maxmemory-policy is not allkeys-*",
+)
 _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 
@@ -167,8 +174,23 @@ def _is_withheld(error: redis.ResponseError) -> bool:
     return isinstance(error, NoPermissionError) or "unknown command" in str(error)
 
 
-def errors_of(info: dict[str, str], persistent: bool) -> Iterator[ConfigurationRisk]:
-    """Yields the reasons for which the server cannot carry events."""
+def durability_risks(client: Any, waiver: str) -> list[ConfigurationRisk]:
+    """Returns the settings with which a server can lose another library's messages. ``client`` is that library's redis-py
+    client, and must be discarded afterwards. ``waiver`` is as for ``errors_of``."""
+    client.response_callbacks.clear()
+    try:
+        info = info_of(client)
+        risks = [*errors_of(info, True, waiver), *warnings_of(client, info)]
+    except redis.ResponseError:  # a proxy may refuse commands in words of its own
+        return [_INFO_DENIED]
+    return [risk for risk in risks if risk.rule in _DURABILITY_RULES]
+
+
+def errors_of(
+    info: dict[str, str], persistent: bool, waiver: str = "add ?persistence=unchecked to the URL"
+) -> Iterator[ConfigurationRisk]:
+    """Yields the reasons for which the server cannot carry events. ``waiver`` says how to accept a server without
+    ``appendonly``."""
     if int(info["redis_version"].partition(".")[0]) < 7:
         yield ConfigurationRisk("error", "version", f"it is version {info['redis_version']}", "version 7 is needed")
     if info.get("cluster_enabled") == "1":
@@ -183,27 +205,22 @@ def errors_of(info: dict[str, str], persistent: bool) -> Iterator[ConfigurationR
         yield ConfigurationRisk(
             "error",
             "eviction",
-            f"it deletes streams when memory is short (maxmemory-policy is {policy})",
+            f"it deletes keys when memory is short (maxmemory-policy is {policy})",
             "run CONFIG SET maxmemory-policy noeviction, and write it into redis.conf",
         )
     if persistent and info.get("aof_enabled") == "0":
         yield ConfigurationRisk(
             "error",
             "persistence",
-            "a restart would lose events (appendonly is no)",
+            "a restart would lose messages (appendonly is no)",
             "run CONFIG SET appendonly yes, and write it into redis.conf; where the provider keeps data safe by other "
-            "means, add ?persistence=unchecked to the URL",
+            f"means, {waiver}",
         )
 
 
 def warnings_of(client: Any, info: dict[str, str]) -> Iterator[ConfigurationRisk]:
     if "used_memory" not in info:
-        yield ConfigurationRisk(
-            "unknown",
-            "eviction",
-            "INFO is denied, so bothends cannot check whether the server evicts streams or loses them on restart",
-            "grant +info, or make sure that appendonly is yes and that maxmemory-policy is not allkeys-*",
-        )
+        yield _INFO_DENIED
     if server_ms(client) is None:
         yield ConfigurationRisk("warning", "clock", "TIME is denied, so this user cannot remove expired records", "grant +time")
     if 0 < 0.8 * int(info.get("maxmemory", 0)) < int(info.get("used_memory", 0)):
@@ -217,24 +234,25 @@ def warnings_of(client: Any, info: dict[str, str]) -> Iterator[ConfigurationRisk
         yield ConfigurationRisk(
             "warning",
             "asynchronous-standby",
-            "writes do not wait for a replica, so a failover can lose the latest events",
+            "writes do not wait for a replica, so a failover can lose the latest messages",
             "restart a failed primary instead of promoting a replica",
         )
     try:
-        syncs = client.execute_command("CONFIG", "GET", "appendfsync")[1:]
+        answer = client.execute_command("CONFIG", "GET", "appendfsync")
+        syncs = list(answer.values()) if isinstance(answer, dict) else answer[1:]  # a dict in protocol 3
     except redis.ResponseError:  # providers often forbid CONFIG
         syncs = []
     if not syncs or info.get("aof_enabled") != "1":
         yield ConfigurationRisk(
             "unknown",
             "fsync",
-            "it does not show when events reach the disk",
+            "it does not show when messages reach the disk",
             "ask the server's operator how much data a power failure can lose",
         )
     elif syncs != [b"always"]:
         yield ConfigurationRisk(
             "warning",
             "fsync",
-            f"appendfsync is {syncs[0].decode()}, so a power failure can lose the latest events",
+            f"appendfsync is {syncs[0].decode()}, so a power failure can lose the latest messages",
             "set appendfsync always",
         )
