@@ -265,6 +265,7 @@ def test_pgbouncer_is_noticed(
 ) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", pooled(pg_database, size=20))
     assert rules(bothends) == ["pooler"]
+    assert "--ignore pooler" in bothends.json("doctor")["risks"][0]["fix"]
 
 
 @pytest.mark.parametrize(

@@ -49,10 +49,10 @@ _OBJECTS = """
 _POOLER = ConfigurationRisk(
     "warning",
     "pooler",
-    "the URL leads to a connection pooler: workers get no notifications, relays may be unable to read the write-ahead log, "
-    "and a setting or session lock that a handler makes within a database function reaches the pooler's other clients",
-    "make its pool larger than the handlers' connections of all replicas together, or heartbeats wait behind handlers; if it "
-    "is a proxy that does not pool, such as Neon's direct endpoint, add `options=-c%20bothends.pooler%3Doff` to the URL",
+    "the URL leads to a connection pooler, whose pool size bothends cannot check; if handlers fill the pool, heartbeats wait, "
+    "and other workers repeat the handlers' work",
+    "make the pool larger than the handler connections of all workers together, then use `bothends doctor --ignore pooler`; "
+    "docs/reference/connections.md describes what else changes behind a pooler or proxy",
 )
 
 
