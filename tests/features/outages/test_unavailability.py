@@ -2,7 +2,6 @@
 
 import json
 import pickle
-import time
 
 import pytest
 
@@ -16,6 +15,8 @@ from bothends.features.outages.unavailability import (
     find_unavailability,
     wait_in,
 )
+
+AT = "1970-01-01T00:10:00Z"
 
 
 def not_sent_from(cause):
@@ -46,7 +47,7 @@ def not_sent_from(cause):
     ],
 )
 def test_which_system_an_error_calls_unavailable(retry, error, system):
-    found = find_unavailability(retry, error)
+    found = find_unavailability(retry, error, at=AT)
     assert (found and found.system) == system
 
 
@@ -55,7 +56,7 @@ def test_which_system_an_error_calls_unavailable(retry, error, system):
 )
 def test_retry_after_is_bounded(given, seconds):
     error = pickle.loads(pickle.dumps(Unavailable("stripe", retry_after=given)))
-    assert find_unavailability(Retry(), error) == UnavailableSystem("stripe", seconds)
+    assert find_unavailability(Retry(), error, at=AT) == UnavailableSystem("stripe", seconds)
 
 
 @pytest.mark.parametrize(
@@ -71,10 +72,8 @@ def test_retry_after_is_bounded(given, seconds):
         (" ", 0),
     ],
 )
-def test_retry_after_may_be_an_http_date(header, seconds, monkeypatch):
-    with monkeypatch.context() as patch:
-        patch.setattr(time, "time", lambda: 600.0)
-        found = find_unavailability(Retry(), Unavailable("stripe", retry_after=header))
+def test_retry_after_may_be_an_http_date(header, seconds):
+    found = find_unavailability(Retry(), Unavailable("stripe", retry_after=header), at=AT)
     assert found == UnavailableSystem("stripe", seconds)
 
 

@@ -123,11 +123,11 @@ class OutageGate(FailureGate):
     ) -> Steps[OutageFailure | None]:
         """Reports a message's failed run to its circuits, if the error shows that another system is unavailable, and returns
         how to treat the failure. Returns None for any other error. Runs outside a transaction."""
-        retry = config.retry_of(delivery.handler)
-        if config.consumer.at_most_once or (unavailability := find_unavailability(retry, error, delivery.hide)) is None:
+        retry, at = config.retry_of(delivery.handler), config.now()
+        if config.consumer.at_most_once or (unavailability := find_unavailability(retry, error, delivery.hide, at=at)) is None:
             return None
         redrives = 0 if delivery.stored is None else delivery.stored.redrives
-        wait = wait_in(delivery.history, at=config.now(), redrives=redrives, untried_max_s=self._untried_max_s)
+        wait = wait_in(delivery.history, at=at, redrives=redrives, untried_max_s=self._untried_max_s)
         is_excused = wait.waited_s < min(retry.patience_s, self._patience_max_s)
         jitter = config.random()
         is_open = _find_open_circuit(delivery)[1] is not None

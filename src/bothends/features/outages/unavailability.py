@@ -5,7 +5,6 @@ for all its excused runs in a row.
 """
 
 import json
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import datetime
@@ -54,9 +53,11 @@ class MessageOutageWait(msgspec.Struct, frozen=True):
         return max(_DELAYS.after(self.runs), late_s) * (1 - jitter / 4)
 
 
-def find_unavailability(retry: Retry, error: BaseException, hide: Callable[[str], str] = str) -> UnavailableSystem | None:
+def find_unavailability(
+    retry: Retry, error: BaseException, hide: Callable[[str], str] = str, *, at: str
+) -> UnavailableSystem | None:
     """Returns the system that a handler's ``error`` reports as unavailable, or None if the error is no outage. In an exception
-    group, an outage takes precedence over all errors except permanent ones."""
+    group, an outage takes precedence over all errors except permanent ones. ``at`` is the time of the failure (RFC 3339)."""
     members = members_of(error)
     if any(isinstance(member, Permanent | Undecodable) for member in members):
         return None
@@ -65,18 +66,18 @@ def find_unavailability(retry: Retry, error: BaseException, hide: Callable[[str]
     for candidate in errors:
         if isinstance(candidate, Unavailable):  # a subclass may not have called ``__init__``
             system = text_of(attribute_of(candidate, "system") or type(candidate).__name__)
-            retry_after_s = min(_delay_s(attribute_of(candidate, "retry_after")), RETRY_AFTER_MAX_S)
+            retry_after_s = min(_delay_s(attribute_of(candidate, "retry_after"), at), RETRY_AFTER_MAX_S)
             return UnavailableSystem(plain(hide(system)[:_SYSTEM_MAX])[:_SYSTEM_MAX], retry_after_s)
     listed = next((candidate for candidate in errors if _is_listed(retry, candidate)), None)
     return None if listed is None else UnavailableSystem(plain(type(listed).__name__)[:_SYSTEM_MAX])
 
 
-def _delay_s(retry_after: object) -> float:
+def _delay_s(retry_after: object, at: str) -> float:
     """Reads both forms of the HTTP header ``Retry-After``, a number of seconds and a date. Any other value gives 0."""
     if not isinstance(retry_after, str) or (date := parsedate_tz(retry_after)) is None:
         return bounded_delay_s(retry_after)
     try:
-        return bounded_delay_s(mktime_tz(date) - time.time())
+        return bounded_delay_s(mktime_tz(date) - datetime.fromisoformat(at).timestamp())
     except (OverflowError, ValueError):  # the year is out of range
         return 0.0
 
