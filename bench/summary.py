@@ -97,8 +97,9 @@ _INTRODUCTION = f"""\
 ## Summary
 
 Each number below is bothends' figure divided by the other product's figure from the same run. Higher is better for rates, and
-lower is better for time and memory. A difference of less than {LEVEL - 1:.0%} counts as level. The task queues do less work for
-each message: they have no inbox, so they can run a message twice.
+lower is better for time and memory. A difference of less than {LEVEL - 1:.0%} counts as level. On this shared machine, figures
+that were measured minutes apart can differ by more than that, so do not rely on a ratio close to 1. The task queues do less
+work for each message: they have no inbox, so they can run a message twice.
 """
 
 

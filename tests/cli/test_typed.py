@@ -85,7 +85,7 @@ def test_a_table_that_may_be_another_applications_is_reported(bothends, project,
         file.write('[inventory]\nlease_s = 5\n[invetory]\ngroup_prefix = "staging-"\n')
     bothends("schema", "apply")
     assert bothends.json("config")["unknown_variables"] == ["[invetory] in bothends.toml"]
-    assert "[invetory] in bothends.toml does not match any setting" in bothends("doctor", status=1)
+    assert "[invetory] in bothends.toml has no effect" in bothends("doctor", status=1)
     assert load("shop").check(service=None, relays=True, workers=True, consumers=[])
     assert [r.table for r in caplog.records if getattr(r, "event", "") == "settings_unused"] == ["[invetory] in bothends.toml"]
 

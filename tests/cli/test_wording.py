@@ -35,6 +35,7 @@ def test_what_relays_read_is_said_where_it_is_not_simply_the_table(bothends: Cli
     shelf.relay("two", left_s=60, wants="auto", reason="the role has no REPLICATION attribute")
     shelf.relay("six", left_s=60, wants="auto", reason="the relay that is to read the log still polls")
     shelf.relay("seven", left_s=60, wants="wal", reason="the role has no REPLICATION attribute")
+    shelf.relay("eight", left_s=60, wants="auto", reason="the WAL budget of 1024 MB was reached")
     shelf.relay("three", left_s=60, wants="wal", source="wal")
     for name in ("four", "five"):
         shelf.relay(name, left_s=60, wants="wal", source="standby", reason="another relay reads the log")
@@ -43,6 +44,7 @@ def test_what_relays_read_is_said_where_it_is_not_simply_the_table(bothends: Cli
     assert f"{normal} (the role has no REPLICATION attribute)\n" in said
     assert f"{normal} (no relay is reading the WAL)\n" in said
     assert "  1 relay polls: the role has no REPLICATION attribute\n" in said
+    assert "  1 relay polls: the WAL budget of 1024 MB was reached\n" in said
     assert "  1 relay reads the write-ahead log (wal)\n" in said
     assert "  2 relays stand by: another relay reads the log\n" in said
     [outbox] = bothends.json("status")["outboxes"]

@@ -43,3 +43,4 @@ def test_work_ends_and_names_the_library(tmp_path: Path, library: str, module: s
     )
     assert ended.returncode == 2
     assert f"{library} (" in ended.stderr
+    assert "has monkey-patched Python's threads" in ended.stderr

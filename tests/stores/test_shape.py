@@ -39,13 +39,13 @@ def everything(store):
         (2, "alter table {s}.parked rename column error to fault", "schema version is 2, but .*parked has no column error"),
         (2, "update {s}.meta set value = '5' where name = 'schema_version'", "schema version is 5, but .*, and 3 more"),
         (3, "update {s}.meta set value = '2' where name = 'schema_version'", "requests already exists"),
-        (None, "delete from {s}.meta", "no bothends schema version, but .* already exists"),
+        (None, "delete from {s}.meta", "has no schema version, but .* already exists"),
         (
             None,
             "update {s}.meta set value = 'six' where name = 'schema_version'",
             "the row schema_version of the table meta is not a number",
         ),
-        (None, "alter table {s}.meta rename column value to content", "no bothends schema version"),
+        (None, "alter table {s}.meta rename column value to content", "has no schema version"),
     ],
 )
 def test_tables_that_were_changed_are_refused_by_name(store, version, change, said):

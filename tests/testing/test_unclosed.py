@@ -59,6 +59,18 @@ async def later():
     assert service.inbox._store is own
 asyncio.run(later())
 """,
+    "harness of a thread that outlives the main thread": """
+import threading
+opened = threading.Event()
+def work():
+    with Harness(service) as h:
+        opened.set()
+        threading.main_thread().join()
+        add(h)
+        h.settle()
+threading.Thread(target=work).start()
+opened.wait()
+""",
     "scenario whose process forks": """
 import warnings; warnings.simplefilter("ignore", DeprecationWarning)
 s = Scenario(service).publish(Ping(1)); s.run()

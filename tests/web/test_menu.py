@@ -164,14 +164,15 @@ def test_the_menu_is_complete_if_the_dashboard_was_started_without_the_consumers
 
 
 @one_store
-def test_the_menu_is_complete_if_a_database_cannot_be_read(deploy: Deploy, monkeypatch: pytest.MonkeyPatch, tmp_path) -> None:
-    def too_slow(*_: object) -> None:
-        raise TooSlow("the database is slow")
+@pytest.mark.parametrize("error", [TooSlow("the database is slow"), ValueError("a damaged row")], ids=["slow", "damaged"])
+def test_the_menu_is_complete_if_a_database_cannot_be_read(deploy, monkeypatch, tmp_path, error) -> None:
+    def fail(*_: object) -> None:
+        raise error
 
     assert left_out(deploy(database=f"sqlite:///{tmp_path}/without-tables.db")) == set()
     shop = deploy()
     assert left_out(shop) == OPTIONAL
-    monkeypatch.setattr(menu, "read_overrides", too_slow)
+    monkeypatch.setattr(menu, "read_overrides", fail)
     assert left_out(shop) == set()
 
 

@@ -52,8 +52,9 @@ def examine(console: AdminSession, service: str | None, outage_s: float) -> Exam
     app = console.app
     examined: Examined = {"settings": []}
     for name in unknown_variables(app.services):
-        fix = "correct the variable's name; `bothends config` lists the settings"
-        examined["settings"].append(ConfigurationRisk("warning", "unknown-variable", f"{name} does not match any setting", fix))
+        what = f"{name} has no effect, because it matches no setting or service"
+        fix = "correct the name; `bothends config` lists the settings"
+        examined["settings"].append(ConfigurationRisk("warning", "unknown-variable", what, fix))
     brokers: dict[str, Broker] = {}
     for chosen in app.chosen(service):
         settings = app.settings[chosen.name]

@@ -186,7 +186,7 @@ class Context(_MessageContextBase[D]):
         key: str | None = None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], R | NotDone] = "hold",
     ) -> R:
-        """Calls an external system at most once per message and ``name``, and returns the stored result on every later attempt.
+        """Calls an external system and stores the result, so that later attempts return that result instead of calling again.
 
         Args:
             name: A name for the call that is unique within this handler.

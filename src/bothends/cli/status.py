@@ -20,7 +20,7 @@ from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import app_options, as_json, copyable, duration, echo, note, say, table
 from bothends.compat import json_fields
 from bothends.core.display import amount, size
-from bothends.core.sources import POLLING_IS_NORMAL, shown_reason
+from bothends.core.sources import POLLING_IS_NORMAL, is_normal_reason, shown_reason
 from bothends.features.outages.status_hooks import describe_outage
 from bothends.features.requests.operations import command_findings
 from bothends.features.wiring import status_hooks
@@ -208,12 +208,10 @@ def _first_types(types: list[str]) -> str:
 
 def _print_sources(outbox: OutboxStatus) -> None:
     """Prints from where the relays read, with the reason if it is not the table, and how much log their slots retain."""
-    reading = Counter(
-        (relay["source"], shown_reason(relay["reason"]), (relay["source"], relay["wants"]) == ("poll", "auto"))
-        for relay in outbox["relays"]
-    )
-    for (source, reason, is_normal), count in sorted(reading.items()):
-        if is_normal and reason:
+    reading = Counter((relay["source"], relay["reason"], relay["wants"] == "auto") for relay in outbox["relays"])
+    for (source, stored, is_auto), count in sorted(reading.items()):
+        reason = shown_reason(stored)
+        if source == "poll" and is_auto and reason and is_normal_reason(stored):
             say(f"  {amount(count, 'relay polls', 'relays poll')} the outbox table, {POLLING_IS_NORMAL} ({reason})")
         elif source != "poll" or reason:
             what = {"poll": "polls", "standby": "stands by"}.get(source, f"reads the write-ahead log ({source})")

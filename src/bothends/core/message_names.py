@@ -12,7 +12,7 @@ from bothends.message import Message
 TASK_TYPE = "django.task"
 CELERY_TASK_TYPE = "celery.task"
 CELERY_TOPICS = "celery."
-"""The prefix of the topics under which Celery calls wait in the outbox. No broker has these topics."""
+"""The prefix of the topics under which Celery calls wait in the outbox. These topics are not created in any broker."""
 TASK_TYPES = (TASK_TYPE, CELERY_TASK_TYPE)
 SUBTYPE_LABEL = "task"
 """What logs and findings call a subtype."""

@@ -21,7 +21,7 @@ SEAM, LEAD = "publishing older rows before it reads the WAL", "the relay that is
 ON_THE_WAY = frozenset({"", BEGINS, TAKES_OVER, STANDS_BY, SEAM, LEAD})
 """Reasons for polling that are no problem: this relay will soon read the log, or another one does."""
 POLLING_IS_NORMAL = "which is normal and needs no action"
-"""Added wherever a relay with ``relay_source=auto`` is reported to poll."""
+"""Added where a relay with ``relay_source=auto`` is reported to poll, if ``is_normal_reason`` holds."""
 
 
 def shown_reason(stored: str) -> str:
@@ -79,6 +79,14 @@ class WalUnavailableReason(enum.Enum):
     def __init__(self, text: str, remedy: str) -> None:
         self.text = text
         self.remedy = remedy
+
+
+def is_normal_reason(stored: str) -> bool:
+    """Returns whether a relay polls only for the moment, or because the server is simply not set up for reading the WAL."""
+    reasons = WalUnavailableReason
+    return stored in ON_THE_WAY or any(
+        stored == reason.text for reason in (reasons.WAL_LEVEL, reasons.NO_PRIVILEGE, reasons.POOLED, reasons.OLD_SERVER)
+    )
 
 
 _BY_TEXT = {reason.text: reason for reason in WalUnavailableReason if reason.text}

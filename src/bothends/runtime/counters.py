@@ -11,7 +11,7 @@ from collections import Counter
 from dataclasses import dataclass
 
 from bothends.core.message_names import SUBTYPE_LABEL
-from bothends.core.sources import ON_THE_WAY, POLLING_IS_NORMAL, shown_reason
+from bothends.core.sources import ON_THE_WAY, POLLING_IS_NORMAL, is_normal_reason, shown_reason
 from bothends.engine.relay import events as relayed
 from bothends.engine.worker.events import BatchHandled, MessageFailed
 from bothends.telemetry import logs, sentry
@@ -35,7 +35,8 @@ def _log_source(notice: relayed.RelaySourceSwitchNotice) -> None:
     if polls and reason and notice.reason in ON_THE_WAY:
         _log.debug("relay_source", source=notice.source, reason=reason)
     else:
-        effect = f"the relay polls the outbox table, {POLLING_IS_NORMAL}" if polls and notice.is_wal_optional else None
+        is_normal = polls and notice.is_wal_optional and is_normal_reason(notice.reason)
+        effect = f"the relay polls the outbox table, {POLLING_IS_NORMAL}" if is_normal else None
         _log.info("relay_source", source=notice.source, reason=reason, effect=effect)
 
 

@@ -67,8 +67,7 @@ class DetectedSchemaState(NamedTuple):
         faults = ", ".join(self.faults[:_FAULTS_SHOWN]) + (f", and {more} more" if more > 0 else "")
         if not self.version:
             return (
-                f"has no bothends schema version, but {faults}; give bothends a schema or database of its own, or restore its "
-                "table meta"
+                f"has no schema version, but {faults}; give bothends a schema or database of its own, or restore its table meta"
             )
         return (
             f"has tables with an unexpected structure: their schema version is {self.version}, but {faults}; undo the change "

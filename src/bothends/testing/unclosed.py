@@ -10,13 +10,13 @@ import threading
 import traceback
 from collections.abc import Callable
 
-_OPEN: dict[Callable[[], None], int] = {}
-"""The ``close`` method of each open environment, oldest first, with the id of the process that opened the environment."""
+_OPEN: dict[Callable[[], None], tuple[int, threading.Thread]] = {}
+"""The ``close`` method of each open environment, oldest first, with the process id and the thread that opened it."""
 
 
 def close_at_exit(close: Callable[[], None]) -> None:
     """Calls ``close`` when Python exits, unless ``mark_closed`` is called first."""
-    _OPEN[close] = os.getpid()
+    _OPEN[close] = os.getpid(), threading.current_thread()
 
 
 def mark_closed(close: Callable[[], None]) -> None:
@@ -25,8 +25,9 @@ def mark_closed(close: Callable[[], None]) -> None:
 
 def _close_all() -> None:
     while _OPEN:
-        close, process = _OPEN.popitem()
-        if process == os.getpid():  # a forked child must not close its parent's connections
+        close, (process, thread) = _OPEN.popitem()
+        is_in_use = thread is not threading.current_thread() and thread.is_alive() and not thread.daemon
+        if process == os.getpid() and not is_in_use:  # a forked child must not close its parent's connections
             try:
                 close()
             except Exception:

@@ -24,7 +24,7 @@ import jinja2
 from bothends.base.config.settings import DECLARED
 from bothends.core.command_texts import argument, code_apart
 from bothends.core.display import escape_for_terminal, size
-from bothends.core.sources import shown_reason
+from bothends.core.sources import is_normal_reason, shown_reason
 from bothends.errors import hint
 
 _TYPES = {"css": "text/css", "js": "text/javascript", "svg": "image/svg+xml", "txt": "text/plain"}
@@ -117,6 +117,7 @@ def _templates() -> jinja2.Environment:
         frames=frames,
         listed=listed,
         shown_reason=shown_reason,
+        is_normal_reason=is_normal_reason,
         json_parts=json_parts,
         curve=curve,
         diagram=diagram,

@@ -9,14 +9,15 @@ from collections.abc import Sequence
 
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.status_types import OutboxStatus
-from bothends.errors import BothendsError
 from bothends.service.limits import declared_limits
 from bothends.stores.consumers import recorded
 from bothends.stores.limits.counter_rows import read_overrides
 from bothends.stores.operations.outbox_counts import recent_progress
 from bothends.stores.timers import scheduled_rows
+from bothends.telemetry import logs
 from bothends.web.answers import StatusWithTrends
 
+_log = logs.get("web")
 _CONSUMER_PAGES = ("/running", "/causes", "/keys", "/consumers")
 
 
@@ -39,7 +40,8 @@ def find_unused_pages(console: AdminSession, status: StatusWithTrends) -> frozen
             "/limits": _has_limits(console, status, databases),
             "/outbox": _publishes(console, outboxes, databases),
         }
-    except BothendsError:
+    except Exception as error:  # only the page that shows the unreadable data should fail
+        _log.debug("menu_not_read", error=error)
         return frozenset()
     return frozenset(path for path, is_used in used.items() if not is_used)
 

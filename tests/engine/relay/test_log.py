@@ -487,7 +487,7 @@ def test_a_role_that_may_not_publish_says_what_the_owner_must_run(
 ) -> None:
     other.execute(Sql(f"alter role {urlsplit(plain.url).username} replication", rows=False))
     running = start_plain(pg_log, plain, source=told)
-    pg_log.until(lambda: running.saw(RelaySourceSwitchNotice) and "let " in reason(running))
+    pg_log.until(lambda: running.saw(RelaySourceSwitchNotice) and "may not create the publication" in reason(running))
     statement = reason(running).partition(" run: ")[2]
     assert statement.startswith("create publication")
     other.execute(Sql(statement, rows=False))
