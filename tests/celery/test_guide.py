@@ -3,10 +3,11 @@
 from tests.docs.pages import ROOT, blocks
 
 PAGE = ROOT / "docs/how-to/celery.md"
+REFERENCE = ROOT / "docs/reference/celery.md"
 
 
-def code(language):
-    return [block.text for block in blocks(PAGE) if block.language == language]
+def code(language, page=PAGE):
+    return [block.text for block in blocks(page) if block.language == language]
 
 
 def test_the_guide_is_short():
@@ -15,7 +16,7 @@ def test_the_guide_is_short():
 
 def test_the_django_project_of_the_guide(on_redis):
     project = on_redis
-    settings, task, _ = code("python")
+    settings, task = code("python")
     project.settings(f'INSTALLED_APPS.remove("bothends.django")\n{settings}')
     project.tasks(task)
     migrate, run = (line.split()[1:] for line in code("sh")[0].splitlines())
@@ -28,7 +29,8 @@ def test_the_django_project_of_the_guide(on_redis):
 
 def test_the_sqlalchemy_application_of_the_guide(on_redis):
     project = on_redis
-    project.write("tasks.py", f"{code('python')[2]}\nimport settings\napp.config_from_object(settings, namespace='CELERY')\n")
+    [module] = code("python", REFERENCE)
+    project.write("tasks.py", f"{module}\nimport settings\napp.config_from_object(settings, namespace='CELERY')\n")
     variables = {"DATABASE_URL": project.url.replace("postgresql:", "postgresql+psycopg:"), "DJANGO_SETTINGS_MODULE": ""}
     project.call("-m", "bothends", "schema", "apply", "--app", "tasks", **variables)
     project.sql("create table shipments (id int)")

@@ -18,6 +18,7 @@ ELSEWHERE = {
     "docs/how-to/kubernetes.md": "tests/docs/test_recipe_containers.py",
     "docs/how-to/django-tests.md": "tests/django/test_guide.py",
     "docs/how-to/celery.md": "tests/celery/test_guide.py",
+    "docs/reference/celery.md": "tests/celery/test_guide.py",
     "docs/how-to/django.md": "tests/django/test_guide.py",
     "docs/how-to/django-tasks.md": "tests/django/test_tasks.py",
     "docs/how-to/queues.md": "tests/brokers/test_sqs_guide.py",
