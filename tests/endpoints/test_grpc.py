@@ -164,7 +164,7 @@ async def test_a_failure_is_rolled_back_and_not_stored(shop: Shop) -> None:
 async def test_unlisted_and_streaming_methods_say_what_is_wrong(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:
     async with shop.grpc() as port:
         assert "to methods=" in (await reserve(port, method="/shop.Inventory/Unlisted")).text
-        assert "Stream streams" in (await reserve(port, method="/shop.Inventory/Stream")).text + caplog.text
+        assert "Stream is a streaming method" in (await reserve(port, method="/shop.Inventory/Stream")).text + caplog.text
         assert (await reserve(port, method="/shop.Inventory/Missing")).code is StatusCode.UNIMPLEMENTED
 
 
