@@ -49,7 +49,7 @@ with transaction.atomic():
     service.outbox.add(connection, OrderPlaced("named"), id="own")
     with pytest.raises(DuplicateEventId):
         outbox.add(OrderPlaced("named again"), id="own")
-    with pytest.raises(ConfigError, match="another database"):
+    with pytest.raises(ConfigError, match="a different database"):
         outbox.add(OrderPlaced("elsewhere"), using="other")
     assert inbox.add("hooks", id="1", body=b"a", result={"n": 1})
     assert not inbox.add("hooks", id="1", body=b"a")
