@@ -114,7 +114,7 @@ lint: $(STAMP) ## ruff's rules and its format
 	@$(BIN)/ruff check .
 	$(BIN)/ruff format --check --quiet . || { echo "run \`make format\`" >&2; exit 1; }
 
-format: $(STAMP) ## let ruff format the code, and mend what it can
+format: $(STAMP) ## let ruff format the code, and fix what it can
 	@$(BIN)/ruff check --quiet --fix-only .
 	$(BIN)/ruff format .
 

@@ -15,14 +15,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The database of {{ $labels.outbox }} cannot be read"
-          description: "`bothends health` says why."
+          description: "Run `bothends health` to see the cause."
       - alert: BothendsBrokerAway
         expr: max by (consumer) (bothends_broker_up) == 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "The broker of {{ $labels.consumer }} does not tell its lag"
-          description: "`bothends health` says why. Events wait in the outbox meanwhile."
+          summary: "The broker of {{ $labels.consumer }} does not report its lag"
+          description: "Run `bothends health` to see the cause. Meanwhile, events wait in the outbox."
       - alert: BothendsNoRelay
         expr: max by (outbox) (bothends_outbox_pending) > 0 and max by (outbox) (bothends_relays_alive) == 0
         for: 1m
@@ -36,14 +36,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A relay of {{ $labels.outbox }} has stopped, or cannot use the broker"
-          description: "`bothends health` says why."
+          description: "Run `bothends health` to see the cause."
       - alert: BothendsOutboxStalled
         expr: max by (outbox) (bothends_outbox_oldest_age_seconds) > 60
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "An event of {{ $labels.outbox }} has waited for {{ $value | humanizeDuration }}"
-          description: "`bothends health` says why."
+          description: "Run `bothends health` to see the cause."
       - alert: BothendsOutboxDead
         expr: max by (outbox) (bothends_outbox_dead) > 0
         labels: {severity: warning}
@@ -56,7 +56,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The slot of {{ $labels.outbox }} holds back {{ $value | humanize1024 }}B of the write-ahead log"
-          description: "`bothends health` says why."
+          description: "Run `bothends health` to see the cause."
       - alert: BothendsNoWorker
         expr: |
           (max by (consumer) (bothends_consumer_work) > 0 and max by (consumer) (bothends_consumer_alive) == 0)
@@ -73,8 +73,8 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Workers of {{ $labels.consumer }} have stopped, crash, are stuck, or lack a topic"
-          description: "`bothends health` says why."
+          summary: "Workers of {{ $labels.consumer }} have stopped, keep crashing, are stuck, or cannot find a topic"
+          description: "Run `bothends health` to see the cause."
       - alert: BothendsConsumerBehind
         expr: |
           (max by (consumer) (bothends_consumer_lag) and max by (consumer) (bothends_consumer_drain_seconds) > 900)
@@ -82,7 +82,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.consumer }} needs more than 15 minutes for its lag of {{ $value }}"
+          summary: "{{ $labels.consumer }} needs more than 15 minutes to work off its lag of {{ $value }}"
           description: "Resume it if it is paused, or add workers."
       - alert: BothendsDeadLetters
         expr: |
@@ -125,7 +125,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The events of {{ $labels.consumer }} are no longer verified"
-          description: "`bothends health` says why."
+          description: "Run `bothends health` to see the cause."
       - alert: BothendsParkingFull
         expr: |
           (max by (consumer) (bothends_parked_full) == 1)
@@ -133,7 +133,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.consumer }} takes in nothing new, because too much is parked"
+          summary: "{{ $labels.consumer }} reads no new messages, because too many are parked"
           description: "See `bothends keys list --consumer {{ $labels.consumer }}`."
       - alert: BothendsSystemUnavailable
         expr: |
@@ -142,7 +142,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.consumer }} has waited {{ $value | humanizeDuration }} for {{ $labels.system }}"
-          description: "Its messages wait at no attempt. `bothends health` warns before the broker's retention ends that."
+          description: "Its messages wait without using up attempts. `bothends health` warns before the broker deletes them."
       - alert: BothendsJobLate
         expr: |
           (max by (consumer) (bothends_job_late_seconds) > 300)
@@ -157,10 +157,10 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A loop of {{ $labels.instance }} is stuck"
-          description: "Its /livez says which. Restart the process."
+          description: "The process's /livez endpoint names the loop. Restart the process."
       - alert: BothendsRestarting
         expr: increase(bothends_process_restarts_total[10m]) > 3
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.child }} of {{ $labels.instance }} keeps dying"
+          summary: "{{ $labels.child }} of {{ $labels.instance }} keeps exiting"
           description: "See the lines before child_died in its log."

@@ -142,7 +142,7 @@ def test_a_red_area_is_not_tried_again_until_something_changes(root, deed, capsy
     assert capsys.readouterr().out.splitlines()[-1].startswith("all: FAILED: b (SEED=")
     (root / "tests/b/deed").unlink()
     assert (resumed(root), ran(root)[0]) == (True, "b")
-    assert "unless a change has mended it: two (1 red, see build/runs/b.red.log)" in capsys.readouterr().out
+    assert "unless a change has fixed it: two (1 red, see build/runs/b.red.log)" in capsys.readouterr().out
     assert resumed(root)
     assert "red" not in capsys.readouterr().out
 

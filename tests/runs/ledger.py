@@ -163,7 +163,7 @@ class Ledger:
         for step, result in results:
             print(f"  {step.name:<20} {self._said(step, result)}")
         for earlier in outcomes.read(self._were_red, "red"):
-            print(f"  red in an earlier try, and a race unless a change has mended it: {earlier}")
+            print(f"  red in an earlier try, and a race unless a change has fixed it: {earlier}")
         passes = [(step, result) for step, result in results if result and result.passed]
         if len(passes) < len(steps):
             names = " ".join(step.name for step, result in results if not (result and result.passed))

@@ -1,6 +1,7 @@
 """Harness: flows through the product's own outbox, relay, inbox and parking, with a memory broker and a virtual clock."""
 
 import asyncio
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -11,6 +12,7 @@ from sqlalchemy import text
 from bothends import ConfigError, Context, InvalidEvent, Permanent, Retry, RetryAfter, Service
 from bothends.errors import StoreUnavailable
 from bothends.testing import Harness
+from bothends.testing.databases import HarnessDatabase, memory_url
 from tests.testing import shops
 from tests.testing.shops import OrderPlaced, Shop, StockUpdated
 
@@ -275,6 +277,15 @@ def test_an_open_session_is_named() -> None:
         shop.orders.outbox.add(session, OrderPlaced("1"))
         with pytest.raises(AssertionError, match="commit"):
             h.settle()
+
+
+def test_the_harness_waits_for_locks_again_after_it_has_refused_an_open_transaction() -> None:
+    database = HarnessDatabase(memory_url(), "bothends")
+    database.open()
+    with closing(database):
+        with database.transaction(), pytest.raises(AssertionError, match="commit"):
+            database.refuse_open_writers()
+        assert database.open_connection().driver.execute("pragma busy_timeout").fetchone() == (5_000,)
 
 
 def test_a_session_that_has_only_read_is_no_obstacle(database_url: str) -> None:

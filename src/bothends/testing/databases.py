@@ -150,9 +150,11 @@ class HarnessDatabase:
         connection = self.open_connection()
         try:
             connection.driver.execute("pragma busy_timeout = 0")
-            connection.begin()
-            connection.rollback()
-            connection.driver.execute(f"pragma busy_timeout = {BUSY_TIMEOUT_MS}")
+            try:
+                connection.begin()
+                connection.rollback()
+            finally:
+                connection.driver.execute(f"pragma busy_timeout = {BUSY_TIMEOUT_MS}")
         except sqlite3.OperationalError as error:
             raise AssertionError(
                 f"a write transaction is open on {self.url}: commit (or roll back) the test's session "
