@@ -193,7 +193,7 @@ REFUSED = {
     "declare(QUEUES=['a b'])": "ConfigError: a consumer's name",
     "declare(OPTIONS={'TIMEOUT': 1})": "unknown option 'TIMEOUT'",
     "declare(OPTIONS={'retry': 3})": "must be of type Retry",
-    "declare(OPTIONS={'timeout_s': 0})": "timeout_s above 0 and at most 86400",
+    "declare(OPTIONS={'timeout_s': 0})": "timeout_s up to 86400 and above 0",
     "declare(OPTIONS={'atomic': 'False'})": "must be of type bool",
     "declare(OPTIONS={'unique': True})": "add 'results': True",
     "declare(OPTIONS={'results': True, 'results_keep': 7})": "must be of type timedelta",
@@ -202,7 +202,7 @@ REFUSED = {
     "declare(OPTIONS={'tasks': {'shop*': {}}})": "'shop*' in 'tasks' is not a valid task name",
     "declare(OPTIONS={'tasks': {'shop.*': 3}})": "are not a dict",
     "declare(OPTIONS={'tasks': {'shop.*': {'concurrency': 1}}})": "the task 'shop.*' has the unknown option 'concurrency'",
-    "declare(OPTIONS={'tasks': {'shop.*': {'timeout_s': float('nan')}}})": "timeout_s above 0 and at most 86400",
+    "declare(OPTIONS={'tasks': {'shop.*': {'timeout_s': float('nan')}}})": "timeout_s up to 86400 and above 0",
 }
 
 
