@@ -338,7 +338,7 @@ def test_an_answer_of_ones_own(lite):
         (["tasks:charge_order", "--call", "POST /pay"], "a request needs an application"),
         (["tasks:charge_order", "--answer", "paid"], "write a URL"),
         (["tasks:charge_order", "--database", "sqlite://"], "omit --case and --database"),
-        (["tasks", "--call", "7"], "write tasks:NAME"),
+        (["tasks", "--call", "7"], "name the function as tasks:NAME"),
     ],
 )
 def test_a_wrong_command_says_what_to_do(lite, arguments, said):
