@@ -16,7 +16,8 @@ import pytest
 
 from bothends import NOT_DONE, NotSent, Permanent
 from bothends.demo.audit import GatewayCharge
-from bothends.demo.gateway import DemoPaymentGateway, PaymentGatewayClient, read_charges
+from bothends.demo.gateway import DemoPaymentGateway, read_charges
+from bothends.demo.gateway_client import PaymentGatewayClient
 from tests.ports import reserved_port
 from tests.waiting import HANG_S, until
 
@@ -38,7 +39,7 @@ def running(ledger: Path, **options: float) -> Iterator[DemoPaymentGateway]:
 @pytest.fixture(autouse=True)
 def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a busy machine, an answer can take longer than the second that the demo's wallet waits."""
-    monkeypatch.setattr("bothends.demo.gateway.TIMEOUT_S", HANG_S)
+    monkeypatch.setattr("bothends.demo.gateway_client.TIMEOUT_S", HANG_S)
 
 
 @pytest.fixture
@@ -133,11 +134,12 @@ def test_the_gateway_is_a_process_that_ends_with_its_parent(ledger: Path) -> Non
         [sys.executable, "-m", "bothends.demo.gateway", str(ledger)],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
         text=True,
     )
     assert process.stdout is not None
     wallet = PaymentGatewayClient(process.stdout.readline().strip())
     wallet.charge("charge-1", Decimal("2.50"))
-    process.communicate(timeout=HANG_S)
-    assert process.returncode == 0
+    _, warnings = process.communicate(timeout=HANG_S)
+    assert (process.returncode, warnings) == (0, "")
     assert read_charges(ledger) == [GatewayCharge("charge-1", Decimal("2.50"))]

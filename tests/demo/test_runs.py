@@ -243,7 +243,7 @@ def test_what_is_kept_on_a_server_keeps_no_slot_and_what_killed_runs_left_goes(
                 DemoOptions(DemoOrderSource([], 1, 20), "none", pg_database, keep=True, relay_source="wal"), report
             )
         assert result.ok
-        assert f"dropped {slot}" in capsys.readouterr().err.replace("\n", "")
+        assert f"dropped the replication slot {slot}" in capsys.readouterr().err.replace("\n", "")
         assert db.execute("select nspname from pg_namespace where nspname like %s", [f"%{result.run[5:]}%"]).fetchall()
         assert db.execute("select slot_name from pg_replication_slots where database = current_database()").fetchall() == []
 

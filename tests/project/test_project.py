@@ -1,5 +1,6 @@
 """Files that have to agree with each other."""
 
+import ast
 import re
 import subprocess
 import sys
@@ -78,3 +79,9 @@ def test_postgresql_in_docker_is_set_up_like_the_one_of_scripts_services():
     script, compose = (ROOT / "scripts/serving/postgresql.py").read_text(), (ROOT / "compose.yaml").read_text()
     for name, value in re.findall(r"- -c(\w+)=(\w+)$", compose, re.MULTILINE):
         assert re.search(rf'"{name}": "?{value}"?,', script), name
+
+
+def test_a_module_defines_everything_before_it_runs_as_a_program():
+    for path in (path for folder in ("src", "bench", "examples") for path in (ROOT / folder).rglob("*.py")):
+        conditions = [ast.unparse(node.test) for node in ast.parse(path.read_text()).body[:-1] if isinstance(node, ast.If)]
+        assert "__name__ == '__main__'" not in conditions, path

@@ -15,7 +15,7 @@ from decimal import Decimal
 from bothends import Context, Retry, Service
 from bothends.demo import money
 from bothends.demo.events import RUN, OrderCancelled, OrderCreated, OrderLine, PaymentConfirmed
-from bothends.demo.gateway import PaymentGatewayClient
+from bothends.demo.gateway_client import PaymentGatewayClient
 from bothends.demo.names import schema_of
 from bothends.demo.shop import Connection, DemoShopTables
 

@@ -1,5 +1,4 @@
-"""The payment gateway and its client. The gateway is an outside service over HTTP, in a process of its own that no fault of the
-demo touches.
+"""The payment gateway: an outside service over HTTP, in a process of its own that no fault of the demo touches.
 
 The gateway honours ``Idempotency-Key``: a repeated key gets the first answer, or status 422 if the amount differs. Each charge
 is appended to a file before it is answered. For some keys, the first answer comes only after the client has given up.
@@ -9,17 +8,14 @@ is appended to a file before it is answered. For some keys, the first answer com
 
 import contextlib
 import hashlib
-import http.client
 import json
-import os
 import sys
 import threading
 from decimal import Decimal, InvalidOperation
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from urllib.parse import quote, unquote, urlsplit
+from urllib.parse import unquote
 
-from bothends import NOT_DONE, NotDone, NotSent, Permanent
 from bothends.demo.audit import GatewayCharge
 
 LATE_EVERY = 500
@@ -28,8 +24,6 @@ LATE_S = 1.6
 """The delay of a late response in seconds, which is longer than the client's timeout."""
 _BODY_MAX = 64 * 1024
 _KEY_MAX = 300
-TIMEOUT_S = 1.0
-_ANSWER_MAX = 64 * 1024
 
 
 class DemoPaymentGateway(ThreadingHTTPServer):
@@ -148,58 +142,3 @@ def main() -> None:
 
 if __name__ == "__main__":
     main()
-
-
-class PaymentGatewayClient:
-    """The demo's HTTP client for the payment gateway, with one connection per thread. ``url`` defaults to the environment
-    variable ``DEMO_GATEWAY_URL``, which is read at the first call."""
-
-    def __init__(self, url: str | None = None) -> None:
-        self._url = url
-        self._mine = threading.local()
-
-    def charge(self, key: str, amount: Decimal) -> str:
-        """Charges the amount, and returns the receipt.
-
-        Raises ``Permanent`` if the gateway refuses, and ``NotSent`` if it cannot be reached. After any other error, the
-        charge may or may not have happened.
-        """
-        body = json.dumps({"amount": str(amount)}).encode()
-        headers = {"Idempotency-Key": quote(key, safe=""), "Content-Type": "application/json"}
-        status, answer = self._ask("POST", "/charges", body, headers)
-        if status in (402, 422):
-            raise Permanent(f"the gateway refused {key}: {answer}", reason="refused_by_gateway")
-        return self._receipt(key, status, answer)
-
-    def find(self, key: str) -> str | NotDone:
-        """Looks up a charge whose response never arrived. Returns its receipt, or ``NOT_DONE`` if the gateway does not know
-        it."""
-        status, answer = self._ask("GET", f"/charges/by-key/{quote(key, safe='')}", None, {})
-        return NOT_DONE if status == 404 else self._receipt(key, status, answer)
-
-    def _receipt(self, key: str, status: int, answer: object) -> str:
-        if status not in (200, 201) or not isinstance(answer, dict):
-            raise http.client.HTTPException(f"the gateway answered {status} to {key}")
-        return str(answer["receipt"])
-
-    def _ask(self, verb: str, path: str, body: bytes | None, headers: dict[str, str]) -> tuple[int, object]:
-        connection = self._connected()
-        try:
-            connection.request(verb, path, body, headers)
-            response = connection.getresponse()
-            return response.status, json.loads(response.read(_ANSWER_MAX))
-        except BaseException:
-            connection.close()  # a late answer must not be read as that of the next request
-            raise
-
-    def _connected(self) -> http.client.HTTPConnection:
-        connection: http.client.HTTPConnection | None = getattr(self._mine, "connection", None)
-        if connection is None:
-            parts = urlsplit(self._url or os.environ["DEMO_GATEWAY_URL"])
-            connection = self._mine.connection = http.client.HTTPConnection(parts.hostname or "", parts.port, timeout=TIMEOUT_S)
-        if connection.sock is None:
-            try:
-                connection.connect()
-            except OSError as error:
-                raise NotSent(f"the gateway cannot be reached: {error}") from error
-        return connection

@@ -76,36 +76,6 @@ class LossyBroker:
         return getattr(self._real, name)
 
 
-def main() -> None:
-    from bothends.base.config.resolving import need_broker
-    from bothends.brokers import open_broker
-    from bothends.engine.relay import Relay
-    from bothends.engine.relay.settings import RelaySettings
-    from bothends.features import wiring
-    from bothends.service.application import load
-    from bothends.stores import open_store
-    from bothends.telemetry import logs
-
-    stop = threading.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: stop.set())
-    outbox = load("bothends.demo.app").outboxes("orders")[0]
-    logs.setup(outbox.settings.log_format, outbox.settings.log_level, role="relay")
-    broker: Any = LossyBroker(open_broker(need_broker(outbox.settings)), set(sys.argv[2:]), Path(sys.argv[1]))
-    settings = RelaySettings(
-        keeps={service.source: service.outbox_keep.total_seconds() for service in outbox.services if service.outbox_keep},
-        lease_s=outbox.settings.lease_s,
-        source=outbox.source,
-        runtime_dir=outbox.settings.runtime_dir,
-    )
-    Relay(open_store(outbox.url, outbox.schema), broker, settings=settings, name="losing", hooks=wiring.relay_hooks).run(stop)
-    broker.close()
-
-
-if __name__ == "__main__":
-    main()
-
-
 class DemoLossyPublisher:
     """Wraps a publisher: drops the records for which ``loses`` returns True, but reports them as confirmed."""
 
@@ -145,3 +115,33 @@ class DemoLossyPublisher:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._real, name)
+
+
+def main() -> None:
+    from bothends.base.config.resolving import need_broker
+    from bothends.brokers import open_broker
+    from bothends.engine.relay import Relay
+    from bothends.engine.relay.settings import RelaySettings
+    from bothends.features import wiring
+    from bothends.service.application import load
+    from bothends.stores import open_store
+    from bothends.telemetry import logs
+
+    stop = threading.Event()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda *_: stop.set())
+    outbox = load("bothends.demo.app").outboxes("orders")[0]
+    logs.setup(outbox.settings.log_format, outbox.settings.log_level, role="relay")
+    broker: Any = LossyBroker(open_broker(need_broker(outbox.settings)), set(sys.argv[2:]), Path(sys.argv[1]))
+    settings = RelaySettings(
+        keeps={service.source: service.outbox_keep.total_seconds() for service in outbox.services if service.outbox_keep},
+        lease_s=outbox.settings.lease_s,
+        source=outbox.source,
+        runtime_dir=outbox.settings.runtime_dir,
+    )
+    Relay(open_store(outbox.url, outbox.schema), broker, settings=settings, name="losing", hooks=wiring.relay_hooks).run(stop)
+    broker.close()
+
+
+if __name__ == "__main__":
+    main()

@@ -10,7 +10,6 @@ from pathlib import Path
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import DatabaseId, Outgoing
-from bothends.brokers.queue.contract import ConsumerQueueId
 
 _FILE = Path("queues.json")
 
@@ -54,6 +53,8 @@ def _described(server):
 
 
 def _fill(server, described):
+    from bothends.brokers.queue.contract import ConsumerQueueId  # the releases, which import this file too, lack this name
+
     server._id = described["id"]
     for topic in described["topics"]:
         server.create_topic(topic)
