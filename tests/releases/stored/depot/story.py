@@ -34,12 +34,8 @@ QUICK = {
     "worker.verifier.LOOK_MAX_S": 0.5,
     "admin.console._PING_S": HANG_S,
 }
-_MOVED = {
-    "relay.listing": "features.lost_events.manifest_writer",
-    "worker.verifier": "features.lost_events.verifier",
-    "worker.comparing": "features.lost_events.inbox_comparison",
-}
-"""Today's paths of the modules that constants are named by. The release has the old ones."""
+_MOVED = {"relay.listing": "manifest_writer", "worker.verifier": "verifier", "worker.comparing": "inbox_comparison"}
+"""Constants are named by their modules in 0.2.0. Later versions have these modules in one package, under these names."""
 
 
 @contextlib.contextmanager
@@ -47,8 +43,10 @@ def changed(constants):
     with contextlib.ExitStack() as stack:
         for name, value in constants.items():
             module, _, constant = name.rpartition(".")
-            if find_spec("bothends.features"):
-                module = _MOVED.get(module, module)
+            if module in _MOVED and find_spec("bothends.features"):
+                module = f"features.lost_events.{_MOVED[module]}"
+            elif module in _MOVED and find_spec("bothends.verification"):
+                module = f"verification.{_MOVED[module]}"
             stack.enter_context(patch(f"bothends.{module}.{constant}", value))
         yield
 
