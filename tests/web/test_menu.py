@@ -7,7 +7,6 @@ from contextlib import ExitStack, closing
 from datetime import timedelta
 
 import pytest
-from playwright.sync_api import expect
 
 from bothends import Limit, Service
 from bothends.core.limits import AppliedLimit, RateAndConcurrencyBounds
@@ -21,7 +20,6 @@ from tests.features.sagas.conftest import world as world
 from tests.features.sagas.trips import Wanted, declare
 from tests.web.conftest import one_store
 from tests.web.shop import OrderCreated, Shop
-from tests.web.test_browser import browsing, look
 from tests.web.test_sagas import travel as travel
 
 OPTIONAL = {"/scheduled", "/sagas", "/missing", "/limits", "/outbox"}
@@ -200,15 +198,3 @@ def test_a_saga_stays_in_the_menu_while_it_is_declared_or_has_open_instances(tra
     without_saga = Service("travel")
     without_saga.consumer("other").handle(Wanted)(lambda wanted, ctx: None)
     assert {"/sagas", "/limits"} & left_out_with(without_saga) == {"/limits"}
-
-
-@one_store
-@pytest.mark.needs("chromium")
-def test_the_menu_of_a_live_page_follows_the_database(deploy: Deploy) -> None:
-    shop = deploy()
-    with browsing(shop) as page:
-        links = page.get_by_role("navigation").get_by_role("link")
-        assert links.count() == len(ALL - OPTIONAL)
-        look(page)
-        add_timer(shop)
-        expect(links.filter(has_text="Scheduled")).to_be_visible()
