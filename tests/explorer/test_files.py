@@ -20,8 +20,9 @@ import pytest
 
 from bothends import Service
 from bothends.explorer import explore
-from bothends.explorer.files.functions import FileOverlayPatcher, _pausing_collector
+from bothends.explorer.files.functions import FileOverlayPatcher
 from bothends.explorer.findings.causes import FindingCause
+from bothends.explorer.world.garbage import pausing_collector
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.testing.guard import SideEffectGuardForTests
 from tests.explorer.planted.events import ONE, Paid
@@ -480,7 +481,7 @@ def test_each_process_starts_in_the_same_working_directory(tmp_path, monkeypatch
 def test_the_collector_stays_paused_until_the_last_of_overlapping_pauses_ends():
     """Two threads may be within file operations at once."""
     with ExitStack() as second:
-        with _pausing_collector():
-            second.enter_context(_pausing_collector())
+        with pausing_collector():
+            second.enter_context(pausing_collector())
         assert not gc.isenabled()
     assert gc.isenabled()

@@ -21,6 +21,7 @@ from typing import NamedTuple, TextIO
 
 from bothends.core.display import escape_for_terminal
 from bothends.explorer.findings.stories import relative
+from bothends.explorer.world.garbage import pausing_collector
 from bothends.testing.guard import SourceLocation, is_user_file
 
 QUIET_S = 1.0
@@ -183,6 +184,7 @@ def _follow(progress: CheckProgressDisplay, going_on: threading.Lock, other_thre
             progress.add_sample(_sample_calls(other_threads))
 
 
+@pausing_collector()
 def _sample_calls(other_threads: set[int]) -> set[ProfilerSample]:
     """Samples what each thread is executing, except for ``other_threads``. No frame is kept, since that would keep the checked
     code's objects alive."""

@@ -26,6 +26,7 @@ from typing import Any
 from bothends.explorer.files.changes import FileChangeRecorder
 from bothends.explorer.files.operations import OverlayFileOps, Plain
 from bothends.explorer.files.overlay import BYTES_MAX, FileSystemOverlay
+from bothends.explorer.world.garbage import pausing_collector
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.testing.guard import SideEffectGuardForTests
 from bothends.testing.open_descriptors import path_of
@@ -66,15 +67,6 @@ class _FileOpThreadState(threading.local):
     """Whether this thread is inside an overlay operation, which needs the original file functions."""
 
 
-class _GcDisableDepth:
-    """Counts the nested pauses of the garbage collector, which all threads share."""
-
-    lock = threading.RLock()
-    count = 0
-    was_enabled = False
-
-
-_PAUSES = _GcDisableDepth()
 _CURRENT = _ActiveFileOverlay()
 _THREAD = _FileOpThreadState()
 
@@ -85,24 +77,6 @@ def _operations(*, reads: bool) -> OverlayFileOps | None:
     if operations is None or _THREAD.is_operating or (reads and operations.overlay.is_empty):
         return None
     return operations if operations.guard.works_for_handlers() else None
-
-
-@contextmanager
-def _pausing_collector() -> Iterator[None]:
-    """Disables the garbage collector within the block, while file functions bypass the overlay. The collector may start at any
-    allocation, and a finalizer could then write to a real file."""
-    with _PAUSES.lock:
-        was_enabled = gc.isenabled()
-        gc.disable()
-        _PAUSES.was_enabled = was_enabled or (_PAUSES.count > 0 and _PAUSES.was_enabled)
-        _PAUSES.count += 1
-    try:
-        yield
-    finally:
-        with _PAUSES.lock:
-            _PAUSES.count -= 1
-            if _PAUSES.was_enabled and not _PAUSES.count:
-                gc.enable()
 
 
 class _PatchedFileFunction:
@@ -124,7 +98,7 @@ class _PatchedFileFunction:
     def __call__(self, *arguments: Any, **options: Any) -> Any:
         if (operations := _operations(reads=self._reads)) is None:
             return self.plain(*arguments, **options)
-        with _pausing_collector():
+        with pausing_collector():
             _THREAD.is_operating = True
             try:
                 return self._operation(operations, self.plain, *arguments, **options)
@@ -261,7 +235,7 @@ class FileOverlayPatcher:
     def stop(self) -> None:
         """Ends a run, so that the patched file functions use the real files again."""
         self.end_process()
-        self._between_runs.enter_context(_pausing_collector())
+        self._between_runs.enter_context(pausing_collector())
         operations, _CURRENT.operations = _CURRENT.operations, None
         if operations is not None and not self._overlay.is_empty:
             self._finalize_objects(generation=1)

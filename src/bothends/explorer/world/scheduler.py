@@ -20,6 +20,7 @@ from typing import NamedTuple
 
 from bothends.explorer.world.boundaries import Crash
 from bothends.explorer.world.clock import SimulatedClock
+from bothends.explorer.world.garbage import pausing_collector
 from bothends.explorer.world.recorder import EndlessRun, FaultInjectingRunRecorder
 from bothends.testing.guard import is_user_file
 
@@ -242,6 +243,7 @@ class DeterministicScheduler:
         self._clock.forward(wait.due_s - self._clock.passed_s)
         return actor
 
+    @pausing_collector()
     def _unscheduled_threads_work(self, *, is_patient: bool = False, only_users: bool = False) -> bool:
         """Returns whether a thread outside of the scheduler, such as one from before the check, runs the user's code or has
         just made progress. With ``is_patient``, a sleep counts as work, and a thread must be idle for a whole turn."""
