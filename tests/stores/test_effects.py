@@ -209,6 +209,33 @@ def test_unknown_is_repeated_with_the_same_key(store: Store, connection: Connect
     assert len(gateway.charged) == 1
 
 
+@pytest.mark.parametrize("error", [Permanent("bad token"), NotSent("no route")], ids=["refused", "not sent"])
+def test_a_repeat_that_fails_leaves_the_outcome_unknown(
+    store: Store, connection: Connection, message: str, error: Exception
+) -> None:
+    gateway = Gateway()
+    gateway.after = [TimeoutError()]
+    with pytest.raises(TimeoutError):
+        once(effects(store, message), connection, gateway, "repeat")
+    gateway.before = [error]
+    with pytest.raises(type(error)):
+        once(effects(store, message), connection, gateway, "repeat")
+    recorded = state(store, connection, message)
+    once(effects(store, message), connection, gateway, gateway.find)
+    assert (recorded, len(gateway.charged)) == ("unknown", 1)
+
+
+def test_a_call_that_was_never_sent_does_not_become_unknown(store: Store, connection: Connection, message: str) -> None:
+    gateway = Gateway()
+    gateway.before = [NotSent("no route")]
+    with pytest.raises(NotSent):
+        once(effects(store, message), connection, gateway, "repeat")
+    steps = effects(store, message).once("charge", gateway, result=Receipt, key=None, if_unknown="repeat", refusal=RunIsVoid)
+    with pytest.raises(RunIsVoid):
+        run(steps, Steps(connection))
+    assert (state(store, connection, message), gateway.calls) == ("not_sent", 1)
+
+
 def test_a_call_that_is_not_repeated_after_all_stays_unknown(store: Store, connection: Connection, message: str) -> None:
     """As not sent it would be purged, and a release with ``if_unknown="hold"`` would make it again."""
     gateway = Gateway()

@@ -22,6 +22,7 @@ _SPARED_PACKAGES = frozenset({"asgiref", "importlib", "logging"})
 coroutine, which is cancelled instead."""
 _SPARED_FUNCTIONS = frozenset({"__enter__", "__exit__", "__del__"})
 _READING_STACK = threading.Lock()
+"""Held while the garbage collector is paused, so that one thread does not switch it back on while another reads a stack."""
 
 
 class Interrupted(BaseException):

@@ -256,7 +256,7 @@ class EffectsHandlerScope(HandlerScope):
             calling=runner.permit.calling,
             timeout_s=config.consumer.timeout_s,
             waiting=config.waiting_calls,
-            retains_doubt=bool(config.consumer.on_dead_handlers),
+            has_on_dead=bool(config.consumer.on_dead_handlers),
             key_digest=(digest := digest_keys(delivery)),
         )
         message = ExternalCallPrimaryKey(config.number, *delivery.name, "")

@@ -84,11 +84,13 @@ class OnceCallExecutor:
     """Has one entry for each call, in all runs of the consumer, that is waiting for another worker's lease."""
     unknown: dict[str, OutcomeUnknown] = field(default_factory=dict)
     """The calls with ``if_unknown="hold"`` that this run has begun, and whose outcome is not known, by name."""
-    retains_doubt: bool = False
-    """Whether a repeated call that fails stays unknown, since the earlier one may have happened. ``on_dead`` relies on it."""
+    has_on_dead: bool = False
+    """Whether the consumer has an ``on_dead`` callback, which reserves some names of calls."""
     key_digest: bytes | None = None
     """Ties the calls to the message's key, for ``bothends erase``."""
     _repeated_names: set[str] = field(default_factory=set)
+    """The calls that this run repeats after an unknown outcome. If one of them fails, its outcome stays unknown, because the
+    earlier call may have happened."""
     answered: set[str] = field(default_factory=set)
     """The names of this run's calls that have returned or were permanently refused."""
     _used_names: set[str] = field(default_factory=set)
@@ -121,9 +123,7 @@ class OnceCallExecutor:
                 return _decode_result(codec, stored, name)
             run = stored
         if (refused := refusal()) is not None:
-            may_have_happened = run > 1 and if_unknown == "repeat"  # an earlier run may have made the call
-            state = OutsideCallStatus.UNKNOWN if may_have_happened else OutsideCallStatus.NOT_SENT
-            yield from self._refuse_call(effect, run, state, refused)
+            yield from self._refuse_call(effect, run, refused)
         if if_unknown == "hold":
             self.unknown[name] = _build_unknown_outcome_error(name, wanted_key)
         self._running_names.add(name)
@@ -138,11 +138,11 @@ class OnceCallExecutor:
     def _record_call_started(self, effect: ExternalCallPrimaryKey, key: str) -> Steps[int | None]:
         return self.steps.start(effect, key=key, worker=self.worker, lease_s=self.lease_s, key_digest=self.key_digest)
 
-    def _refuse_call(self, effect: ExternalCallPrimaryKey, run: int, state: OutsideCallStatus, refused: Exception) -> _Script:
+    def _refuse_call(self, effect: ExternalCallPrimaryKey, run: int, refused: Exception) -> _Script:
         """Records that a call was refused, and raises ``refused``. It first waits for the run's other calls, whose outcome
         would be unknown if the handler ended now."""
         with self.calling(effect):
-            yield from self._record_call_failed(effect, run, state, str(refused))
+            yield from self._record_call_failed(effect, run, OutsideCallStatus.NOT_SENT, str(refused))
         for _ in range(math.ceil(self.timeout_s / _WAIT_S)):
             if not self._running_names:
                 break
@@ -184,7 +184,7 @@ class OnceCallExecutor:
                 yield from self._record_call_failed(effect, claimed, OutsideCallStatus.UNKNOWN, error_text)
                 raise _build_unknown_outcome_error(effect.name, key, row.error)
             if move is OutsideCallNextAction.CALL:
-                if self.retains_doubt and state in (OutsideCallStatus.UNKNOWN, OutsideCallStatus.IN_PROGRESS):
+                if state in (OutsideCallStatus.UNKNOWN, OutsideCallStatus.IN_PROGRESS):
                     self._repeated_names.add(effect.name)
                 return claimed
             result = yield from self._look_up_unknown_outcome(effect, claimed, key, if_unknown)
@@ -255,7 +255,7 @@ class OnceCallExecutor:
     def _check_name_and_key(self, name: str, key: str | None) -> None:
         if not 0 < len(name) <= NAME_MAX:
             raise EffectNotAllowed(f"an effect's name must have 1 to {NAME_MAX} characters, not {len(name)}")
-        if self.retains_doubt and name in RESERVED_NAMES:
+        if self.has_on_dead and name in RESERVED_NAMES:
             raise EffectNotAllowed(f"ctx.once({name!r}): that name is reserved in a consumer with on_dead; choose another name")
         if name in self._used_names:
             raise EffectNotAllowed(f"ctx.once({name!r}) twice in one attempt: each effect needs its own name")
