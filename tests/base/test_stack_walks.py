@@ -1,14 +1,15 @@
 """Python 3.11 can crash if the garbage collector runs while the stack of another thread is read."""
 
 import gc
+import io
 import sys
 import threading
 
 import pytest
 
 from bothends.base.system.interrupts import interrupt
-from bothends.explorer.progress import _sample_calls
-from bothends.explorer.world.scheduler import DeterministicScheduler
+from bothends.explorer.progress import _sample_calls, shown_on
+from bothends.explorer.world.scheduler import DeterministicScheduler, ScheduledThread, _is_locked_out
 from tests.waiting import HANG_S
 
 
@@ -50,4 +51,17 @@ def test_the_collector_does_not_run_while_the_stack_of_another_thread_is_read(wa
         leaving.release()
         thread.join()
     assert walker not in collected_in
+    assert gc.isenabled()
+
+
+def test_the_collector_is_paused_whenever_the_frames_of_all_threads_are_listed(monkeypatch):
+    was_enabled, list_frames = [], sys._current_frames
+    monkeypatch.setattr(sys, "_current_frames", lambda: was_enabled.append(gc.isenabled()) or list_frames())
+    monkeypatch.setattr("bothends.base.system.interrupts._is_in_handler", lambda frame: True)
+    monkeypatch.setattr("bothends.base.system.interrupts._request", lambda thread, error: 0)
+    interrupt(threading.get_ident())
+    _is_locked_out(ScheduledThread(threading.get_ident()))
+    with shown_on(io.StringIO(), "shop"):
+        pass
+    assert set(was_enabled) == {False}
     assert gc.isenabled()

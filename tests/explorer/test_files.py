@@ -19,10 +19,10 @@ from time import time
 import pytest
 
 from bothends import Service
+from bothends.base.system.garbage import pausing_collector
 from bothends.explorer import explore
 from bothends.explorer.files.functions import FileOverlayPatcher
 from bothends.explorer.findings.causes import FindingCause
-from bothends.explorer.world.garbage import pausing_collector
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.testing.guard import SideEffectGuardForTests
 from tests.explorer.planted.events import ONE, Paid

@@ -220,9 +220,10 @@ def test_a_repeat_that_fails_leaves_the_outcome_unknown(
     gateway.before = [error]
     with pytest.raises(type(error)):
         once(effects(store, message), connection, gateway, "repeat")
-    recorded = state(store, connection, message)
+    with pytest.raises(OutcomeUnknown, match=f"an unknown outcome; its repeat then failed with .*{error}"):
+        once(effects(store, message), connection, gateway)
     once(effects(store, message), connection, gateway, gateway.find)
-    assert (recorded, len(gateway.charged)) == ("unknown", 1)
+    assert len(gateway.charged) == 1
 
 
 def test_a_call_that_was_never_sent_does_not_become_unknown(store: Store, connection: Connection, message: str) -> None:

@@ -19,9 +19,9 @@ from time import perf_counter  # which the simulation leaves alone
 from types import FrameType
 from typing import NamedTuple, TextIO
 
+from bothends.base.system.garbage import pausing_collector
 from bothends.core.display import escape_for_terminal
 from bothends.explorer.findings.stories import relative
-from bothends.explorer.world.garbage import pausing_collector
 from bothends.testing.guard import SourceLocation, is_user_file
 
 QUIET_S = 1.0
@@ -161,7 +161,8 @@ def shown_on(stream: TextIO, name: str) -> Iterator[None]:
     progress = CheckProgressDisplay(name, stream)
     going_on = threading.Lock()  # the simulation changes how an Event waits
     going_on.acquire()
-    other_threads = set(sys._current_frames()) - {threading.get_ident()}
+    with pausing_collector():
+        other_threads = set(sys._current_frames()) - {threading.get_ident()}
     thread = threading.Thread(target=_follow, args=(progress, going_on, other_threads), name="bothends-progress", daemon=True)
     thread.start()
     token = _shown.set(progress)

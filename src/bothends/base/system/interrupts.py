@@ -5,7 +5,6 @@ first. No thread can run between the last inspection and the request, because bo
 needs CPython with ``ctypes`` and the GIL; elsewhere nothing is raised.
 """
 
-import gc
 import sys
 import threading
 from collections.abc import Callable
@@ -14,6 +13,8 @@ from itertools import compress
 from operator import call, is_, methodcaller
 from types import FrameType
 
+from bothends.base.system.garbage import pausing_collector
+
 _CALLERS = ("bothends.engine.handling.running.middleware.", "bothends.django.task_runs.TaskRun._call")
 """The functions of this package whose callees may be interrupted. The function given to ``ctx.once`` is not among them: a
 payment that is aborted between two of its requests is worse than a late one."""
@@ -21,8 +22,6 @@ _SPARED_PACKAGES = frozenset({"asgiref", "importlib", "logging"})
 """Packages that are never interrupted. An exception could leave the locks of imports and logging held. asgiref waits for a
 coroutine, which is cancelled instead."""
 _SPARED_FUNCTIONS = frozenset({"__enter__", "__exit__", "__del__"})
-_READING_STACK = threading.Lock()
-"""Held while the garbage collector is paused, so that one thread does not switch it back on while another reads a stack."""
 
 
 class Interrupted(BaseException):
@@ -47,12 +46,14 @@ def _find_request_function() -> Callable[[int, type[BaseException]], int] | None
 _request = _find_request_function()
 
 
+@pausing_collector()
 def interrupt(thread_id: int) -> bool:
     """Raises ``Interrupted`` in another thread, which must be alive. If the thread is blocked in a call, that call returns
     first. Returns False if the thread is in code that must not be interrupted, so that the caller can try again later."""
     if _request is None or not getattr(sys, "_is_gil_enabled", lambda: True)():
         return False
-    if (frame := _find_handler_frame(thread_id)) is None:
+    frame = sys._current_frames().get(thread_id)
+    if frame is None or not _is_in_handler(frame):
         return False
     # These iterators are lazy, and all their functions are written in C. So ``any`` compares and requests in one step.
     frame_now = map(methodcaller("get", thread_id), map(call, [sys._current_frames]))
@@ -71,20 +72,6 @@ def interrupt(thread_id: int) -> bool:
 def receive_interrupt() -> None:
     """Raises a pending ``Interrupted``, as every Python function does when it begins. If the call in which a handler has waited
     fails, the exception is still pending when the handler ends, and would be raised in its caller's clean-up."""
-
-
-def _find_handler_frame(thread_id: int) -> FrameType | None:
-    """Returns a thread's innermost frame if the thread is running a handler. The garbage collector is paused meanwhile, since a
-    finalizer could let the thread leave the frame being read, which crashes Python 3.11."""
-    with _READING_STACK:
-        was_enabled = gc.isenabled()
-        gc.disable()
-        try:
-            frame = sys._current_frames().get(thread_id)
-            return frame if frame is not None and _is_in_handler(frame) else None
-        finally:
-            if was_enabled:
-                gc.enable()
 
 
 def _is_in_handler(innermost: FrameType) -> bool:

@@ -23,10 +23,10 @@ from contextlib import ExitStack, contextmanager, suppress
 from types import FunctionType
 from typing import Any
 
+from bothends.base.system.garbage import pausing_collector
 from bothends.explorer.files.changes import FileChangeRecorder
 from bothends.explorer.files.operations import OverlayFileOps, Plain
 from bothends.explorer.files.overlay import BYTES_MAX, FileSystemOverlay
-from bothends.explorer.world.garbage import pausing_collector
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.testing.guard import SideEffectGuardForTests
 from bothends.testing.open_descriptors import path_of

@@ -246,8 +246,8 @@ class OnceCallExecutor:
     def _record_call_failed(
         self, effect: ExternalCallPrimaryKey, run: int, state: OutsideCallStatus, error: str
     ) -> Steps[None]:
-        if effect.name in self._repeated_names:
-            state = OutsideCallStatus.UNKNOWN
+        if effect.name in self._repeated_names and state is not OutsideCallStatus.UNKNOWN:
+            state, error = OutsideCallStatus.UNKNOWN, f"an unknown outcome; its repeat then failed with {error}"
         yield from self.steps.fail(effect, worker=self.worker, runs=run, state=state.value, error=error)
         if state is not OutsideCallStatus.UNKNOWN:
             self.unknown.pop(effect.name, None)

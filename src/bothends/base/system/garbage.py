@@ -1,7 +1,7 @@
 """Pauses the garbage collector, which can otherwise run a finalizer at any allocation.
 
-While file functions bypass the overlay, a finalizer could write to a real file. While the stack of another thread is read, a
-finalizer could let that thread leave the frame being read, which crashes Python 3.11.
+A finalizer can crash or deadlock Python 3.11 during ``sys._current_frames()``, and while the frames of another thread are read.
+In ``bothends check``, a finalizer could also write to a real file while the file functions bypass their overlay.
 """
 
 import gc
@@ -25,8 +25,8 @@ _PAUSES = _GcDisableDepth()
 def pausing_collector() -> Iterator[None]:
     """Disables the garbage collector within the block. Blocks may be nested, and may overlap in several threads."""
     with _PAUSES.lock:
-        was_enabled = gc.isenabled()
-        gc.disable()
+        if was_enabled := gc.isenabled():
+            gc.disable()
         _PAUSES.was_enabled = was_enabled or (_PAUSES.count > 0 and _PAUSES.was_enabled)
         _PAUSES.count += 1
     try:
