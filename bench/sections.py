@@ -35,7 +35,7 @@ The database, the brokers and the measured programs share that machine, so there
 durable: fsync, `synchronous_commit` and `acks=all`. Programs that are compared run alternately. Each figure is the median of
 several rounds, with the lowest and highest round in parentheses. p99 is the 99th percentile.
 
-`make bench` runs all benchmarks in about two hours, and writes this page. `bench/results/` has each benchmark's full method
+`make bench` runs all benchmarks in one to two hours, and writes this page. `bench/results/` has each benchmark's full method
 and more figures.
 """
 

@@ -33,6 +33,10 @@ COMPARISONS = (
         "ours-poll_drain_per_s",
         {"Debezium": "debezium_drain_per_s", "walbox": "walbox_drain_per_s"},
     ),
+    Comparison("Median latency of a polling relay", "relay", "peers", "ours-poll_p50_ms", {"Debezium": "debezium_p50_ms"}),
+    Comparison(
+        "99th percentile of a polling relay's latency", "relay", "peers", "ours-poll_p99_ms", {"Debezium": "debezium_p99_ms"}
+    ),
     Comparison(
         "Rate at which a worker handles a backlog with SQLAlchemy",
         "consumers-beside-task-queues",
