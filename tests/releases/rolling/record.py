@@ -9,10 +9,10 @@ from pathlib import Path
 
 RECORDED = Path(__file__).with_name("groups")
 _WRITE = """
-from bothends.stores import open_store
-from bothends.stores.groups import TopicLog
+from bothends.stores import groups, open_store
 from bothends.stores.steps import run
 
+TopicLog = getattr(groups, "TopicLog", None) or groups.BrokerTopicInfo  # renamed in 0.4.0
 store = open_store("sqlite:///shop.db")
 connection, rows = store.connect_groups(), store.groups
 

@@ -1,0 +1,753 @@
+PRAGMA journal_mode = wal;
+PRAGMA application_id = 0;
+PRAGMA user_version = 0;
+BEGIN TRANSACTION;
+CREATE TABLE "auth_group" ("id" integer NOT NULL PRIMARY KEY AUTOINCREMENT, "name" varchar(150) NOT NULL UNIQUE);
+INSERT INTO "auth_group" VALUES(1,'operators');
+CREATE TABLE "auth_group_permissions" ("id" integer NOT NULL PRIMARY KEY AUTOINCREMENT, "group_id" integer NOT NULL REFERENCES "auth_group" ("id") DEFERRABLE INITIALLY DEFERRED, "permission_id" integer NOT NULL REFERENCES "auth_permission" ("id") DEFERRABLE INITIALLY DEFERRED);
+INSERT INTO "auth_group_permissions" VALUES(1,1,17);
+INSERT INTO "auth_group_permissions" VALUES(2,1,18);
+CREATE TABLE "auth_permission" ("id" integer NOT NULL PRIMARY KEY AUTOINCREMENT, "content_type_id" integer NOT NULL REFERENCES "django_content_type" ("id") DEFERRABLE INITIALLY DEFERRED, "codename" varchar(100) NOT NULL, "name" varchar(255) NOT NULL);
+INSERT INTO "auth_permission" VALUES(1,1,'add_permission','Can add permission');
+INSERT INTO "auth_permission" VALUES(2,1,'change_permission','Can change permission');
+INSERT INTO "auth_permission" VALUES(3,1,'delete_permission','Can delete permission');
+INSERT INTO "auth_permission" VALUES(4,1,'view_permission','Can view permission');
+INSERT INTO "auth_permission" VALUES(5,2,'add_group','Can add group');
+INSERT INTO "auth_permission" VALUES(6,2,'change_group','Can change group');
+INSERT INTO "auth_permission" VALUES(7,2,'delete_group','Can delete group');
+INSERT INTO "auth_permission" VALUES(8,2,'view_group','Can view group');
+INSERT INTO "auth_permission" VALUES(9,3,'add_user','Can add user');
+INSERT INTO "auth_permission" VALUES(10,3,'change_user','Can change user');
+INSERT INTO "auth_permission" VALUES(11,3,'delete_user','Can delete user');
+INSERT INTO "auth_permission" VALUES(12,3,'view_user','Can view user');
+INSERT INTO "auth_permission" VALUES(13,4,'add_contenttype','Can add content type');
+INSERT INTO "auth_permission" VALUES(14,4,'change_contenttype','Can change content type');
+INSERT INTO "auth_permission" VALUES(15,4,'delete_contenttype','Can delete content type');
+INSERT INTO "auth_permission" VALUES(16,4,'view_contenttype','Can view content type');
+INSERT INTO "auth_permission" VALUES(17,5,'view_dashboard','Can see the dashboard, with the bodies of messages');
+INSERT INTO "auth_permission" VALUES(18,5,'operate_dashboard','Can see the dashboard, and redrive, edit, discard and pause');
+CREATE TABLE "auth_user" ("id" integer NOT NULL PRIMARY KEY AUTOINCREMENT, "password" varchar(128) NOT NULL, "last_login" datetime NULL, "is_superuser" bool NOT NULL, "username" varchar(150) NOT NULL UNIQUE, "last_name" varchar(150) NOT NULL, "email" varchar(254) NOT NULL, "is_staff" bool NOT NULL, "is_active" bool NOT NULL, "date_joined" datetime NOT NULL, "first_name" varchar(150) NOT NULL);
+CREATE TABLE "auth_user_groups" ("id" integer NOT NULL PRIMARY KEY AUTOINCREMENT, "user_id" integer NOT NULL REFERENCES "auth_user" ("id") DEFERRABLE INITIALLY DEFERRED, "group_id" integer NOT NULL REFERENCES "auth_group" ("id") DEFERRABLE INITIALLY DEFERRED);
+CREATE TABLE "auth_user_user_permissions" ("id" integer NOT NULL PRIMARY KEY AUTOINCREMENT, "user_id" integer NOT NULL REFERENCES "auth_user" ("id") DEFERRABLE INITIALLY DEFERRED, "permission_id" integer NOT NULL REFERENCES "auth_permission" ("id") DEFERRABLE INITIALLY DEFERRED);
+CREATE TABLE bothends_audit (
+    id integer primary key autoincrement,
+    at real not null default ((julianday('now') - 2440587.5) * 86400.0),
+    by text not null,
+    reason text not null default '',
+    verb text not null,
+    target text not null,
+    detail text not null default '{}'
+) strict;
+CREATE TABLE bothends_blocked_keys (
+    consumer integer not null,
+    topic text not null,
+    keyed integer not null,                  
+    key blob not null,
+    state text not null default 'retrying',
+    next_at real not null,
+    epoch integer not null default 0,
+    lease_until real,
+    worker text not null default '',
+    since real not null default ((julianday('now') - 2440587.5) * 86400.0), line text, turn integer,
+    primary key (consumer, topic, key, keyed)
+) strict, without rowid;
+INSERT INTO "bothends_blocked_keys" VALUES(1,'depot.tasks.default',0,X'30316132653239632D363065342D373335332D396666302D396163313732356133393031','retrying',1.79909823033935594555e+09,1799098229571006,NULL,'depot-1/4026531836:10337:18945',1.79909822898400425907e+09,NULL,NULL);
+INSERT INTO "bothends_blocked_keys" VALUES(2,'depot.parcels',1,X'62','retrying',1.79909823031006598469e+09,1799098229568995,NULL,'depot-1/4026531836:10337:18945',1.79909822900701761244e+09,NULL,NULL);
+CREATE TABLE bothends_consumer_hours (
+    consumer integer not null,
+    hour integer not null,                    
+    handled integer not null,
+    copies integer not null,                  
+    redelivered integer not null,             
+    primary key (consumer, hour)
+) strict;
+INSERT INTO "bothends_consumer_hours" VALUES(1,499749,5,0,0);
+INSERT INTO "bothends_consumer_hours" VALUES(2,499749,7,0,0);
+CREATE TABLE bothends_consumers (
+    id integer primary key autoincrement,
+    name text not null unique,
+    group_name text not null unique,
+    former text not null default '[]',
+    database text not null default '',
+    service text not null,
+    owner text not null default '',
+    started_at real not null default ((julianday('now') - 2440587.5) * 86400.0),
+    start_at text not null default '',
+    topics text not null default '[]',
+    broker text not null default '',         
+    topic_ids text not null default '{}',    
+    paused integer not null default 0,       
+    parked_full integer not null default 0,  
+    seen_at real not null default ((julianday('now') - 2440587.5) * 86400.0),    
+    processed integer not null default 0
+, purged_until real not null default 0) strict;
+INSERT INTO "bothends_consumers" VALUES(1,'depot.tasks.default','depot.tasks.default','[]','a9ff27f5ecca35a0/9977971','depot','team-depot',1.79909822893298864364e+09,'earliest','["depot.tasks-high.default", "depot.tasks.default", "depot.tasks-low.default"]','059d1c63d2f44ded9aad3299436f615b','{"depot.tasks.default": "68b54414e4464874a6322d157ac1cc42", "depot.tasks-low.default": "c1b6c9733d1e46a9ae37cdff5768bb13", "depot.tasks-high.default": "c8c70f270a6c4090b2227d28f0ddcb0c"}',0,0,1.7990982292799994946e+09,1,0.0);
+INSERT INTO "bothends_consumers" VALUES(2,'depot.shelves','depot.shelves','[]','a9ff27f5ecca35a0/9977971','depot','team-depot',1.7990982289430067539e+09,'earliest','["depot.parcels"]','059d1c63d2f44ded9aad3299436f615b','{"depot.parcels": "a9fd0b27875e46709376db29bac58f2e"}',0,0,1.79909823037900781631e+09,2,0.0);
+CREATE TABLE bothends_dead_counts (
+    id integer primary key,
+    hour integer not null,
+    consumer integer not null,
+    fingerprint text not null,
+    letters integer not null,
+    unique (hour, consumer, fingerprint)
+) strict;
+INSERT INTO "bothends_dead_counts" VALUES(1,0,1,'89dba3a1a256917e',1);
+INSERT INTO "bothends_dead_counts" VALUES(2,499749,1,'89dba3a1a256917e',1);
+INSERT INTO "bothends_dead_counts" VALUES(3,0,2,'841f0c5705143e75',1);
+INSERT INTO "bothends_dead_counts" VALUES(4,499749,2,'841f0c5705143e75',1);
+CREATE TABLE bothends_dead_holds (
+    consumer integer not null,
+    fingerprint text not null,
+    note text not null,
+    by text not null,
+    until real not null,
+    primary key (consumer, fingerprint)
+) strict, without rowid;
+CREATE TABLE bothends_dead_letters (
+    id integer primary key autoincrement,
+    consumer integer not null,
+    owner text not null default '',
+    state text not null default 'open',
+    reason text not null,
+    fingerprint text not null,
+    error text not null default '',
+    source text not null default '',
+    message_id text not null default '',
+    type text not null default '',
+    hash blob,
+    edited_hash blob,
+    topic text not null,
+    record_log text not null,                
+    record_partition integer not null,
+    record_offset integer not null,
+    timestamp_ms integer not null default -1,
+    keyed integer not null default 0,
+    key blob,
+    record_key blob,
+    position integer not null,               
+    body blob,
+    headers blob not null,
+    attempts integer not null default 0,
+    crashes integer not null default 0,
+    redrives integer not null default 0,
+    history text not null default '[]',
+    at real not null default ((julianday('now') - 2440587.5) * 86400.0),
+    changed_at real not null default ((julianday('now') - 2440587.5) * 86400.0)
+) strict;
+INSERT INTO "bothends_dead_letters" VALUES(1,1,'team-depot','open','permanent','89dba3a1a256917e','Permanent: never','depot','01a2e29c-60e4-7353-9ff0-9ac1eb194aa1','django.task',X'F2CA880184033F63BF9762D3FB135DA4AC3575C7954A9F83D877D6DBC4DB4119',NULL,'depot.tasks.default','68b54414e4464874a6322d157ac1cc42',1,1,1799098228970,0,X'30316132653239632D363065342D373335332D396666302D396163316562313934616131',NULL,2,X'7B227461736B223A2274657374732E72656C65617365732E73746F7265642E6465706F742E7461736B732E6C6162656C222C2261726773223A5B22646561642D32225D2C226B7761726773223A7B226B6579223A22646561642D32227D2C226172675F6E616D6573223A5B226E616D65225D2C227072696F72697479223A302C2269735F6173796E63223A66616C73652C226861735F726573756C74223A66616C73657D',X'9892AE63655F7370656376657273696F6EC403312E3092A563655F6964C42430316132653239632D363065342D373335332D396666302D39616331656231393461613192A963655F736F75726365C4056465706F7492A763655F74797065C40B646A616E676F2E7461736B92A763655F74696D65C41B323032372D30312D30345432313A33303A32382E3936343339325A92AE63655F6461746176657273696F6EC4013192AC636F6E74656E742D74797065C4106170706C69636174696F6E2F6A736F6E92AA63655F7375626A656374C42774657374732E72656C65617365732E73746F7265642E6465706F742E7461736B732E6C6162656C',1,0,0,'[{"at": "2027-01-04T21:30:28.990Z", "attempt": 1, "error": "Permanent: never", "traceback": "Traceback (most recent call last):\n  File \"/opt/python/lib/python3.11/site-packages/django_tasks/base.py\", line 165, in call\n    return self.func(*args, **kwargs)\n  File \"/opt/bothends/tests/releases/stored/depot/tasks.py\", line 15, in label\n    app.write(key, name)\n  File \"/opt/bothends/tests/releases/stored/depot/app.py\", line 68, in write\n    raise Permanent(\"never\")\nbothends.errors.Permanent: never\n"}]',1.79909822899201059338e+09,1.79909822899201059338e+09);
+INSERT INTO "bothends_dead_letters" VALUES(2,2,'team-depot','open','permanent','841f0c5705143e75','Permanent: never','depot','01a2e29c-60e2-702a-b530-e1e936a78bf6','depot.parcel',X'FF39754D9C652B701D49975CBD3B27D6595B5C8F58ABBA2020DBDD66D2915F1E',NULL,'depot.parcels','a9fd0b27875e46709376db29bac58f2e',1,3,1799098228970,1,X'63',X'63',5,X'7B226B6579223A2263222C226E616D65223A22646561642D31227D',X'9892AE63655F7370656376657273696F6EC403312E3092A563655F6964C42430316132653239632D363065322D373032612D623533302D65316539333661373862663692A963655F736F75726365C4056465706F7492A763655F74797065C40C6465706F742E70617263656C92A763655F74696D65C41B323032372D30312D30345432313A33303A32382E3936323533395A92AE63655F6461746176657273696F6EC4013192AC636F6E74656E742D74797065C4106170706C69636174696F6E2F6A736F6E92AF63655F706172746974696F6E6B6579C40163',1,0,0,'[{"at": "2027-01-04T21:30:29.006Z", "attempt": 1, "error": "Permanent: never", "traceback": "Traceback (most recent call last):\n  File \"/opt/bothends/tests/releases/stored/depot/app.py\", line 74, in shelve\n    write(parcel.key, parcel.name, None if DJANGO else ctx.connection)\n  File \"/opt/bothends/tests/releases/stored/depot/app.py\", line 68, in write\n    raise Permanent(\"never\")\nbothends.errors.Permanent: never\n"}]',1.79909822900701761244e+09,1.79909822900701761244e+09);
+CREATE TABLE bothends_delayed (
+    seq integer primary key,
+    lane integer not null,
+    id text not null, source text not null, type text not null, topic text not null, key blob, body blob,
+    content_type text, time text not null, version integer not null, attributes text, headers blob,
+    deliver_at real not null
+) strict;
+INSERT INTO "bothends_delayed" VALUES(8,8,'01a2e29c-60e4-7353-9ff0-9ac23c5b8584','depot','django.task','depot.tasks.default',NULL,X'7B227461736B223A2274657374732E72656C65617365732E73746F7265642E6465706F742E7461736B732E6C6162656C222C2261726773223A5B2264656C617965642D31225D2C226B7761726773223A7B226B6579223A2264656C617965642D31227D2C226172675F6E616D6573223A5B226E616D65225D2C227072696F72697479223A302C2269735F6173796E63223A66616C73652C226861735F726573756C74223A66616C73657D','application/json','2027-01-04T21:30:28.964756Z',1,'{"subject":"tests.releases.stored.depot.tasks.label"}',NULL,4.9094982289646625518e+09);
+CREATE TABLE bothends_dropped (
+    consumer integer not null,
+    id text not null,
+    source text not null,
+    at real not null,
+    primary key (consumer, id, source)
+) strict;
+CREATE TABLE bothends_effects (
+    consumer integer not null,
+    source text not null,
+    message_id text not null,
+    name text not null,
+    state text not null,                     
+    key text not null,
+    result blob,
+    error text not null default '',
+    runs integer not null default 1,
+    worker text not null default '',         
+    lease_until real,                        
+    decided_by text,
+    started_at real not null default ((julianday('now') - 2440587.5) * 86400.0),
+    changed_at real not null default ((julianday('now') - 2440587.5) * 86400.0), key_digest blob,
+    primary key (consumer, message_id, source, name)
+) strict;
+CREATE TABLE bothends_given_ids (
+    id text not null,
+    source text not null,
+    given_at real not null default ((julianday('now') - 2440587.5) * 86400.0),
+    primary key (id, source)
+) strict, without rowid;
+CREATE TABLE bothends_held (
+    seq integer primary key,
+    lane integer not null,
+    id text not null, source text not null, type text not null, topic text not null, key blob, body blob,
+    content_type text, time text not null, version integer not null, attributes text, headers blob,
+    state text not null,                     
+    passed integer not null default 0,       
+    attempts integer not null default 0,
+    next_at real,                            
+    reason text not null default '',
+    error text not null default '',
+    owner_request text,
+    held_at real not null default ((julianday('now') - 2440587.5) * 86400.0)
+) strict;
+CREATE TABLE bothends_inbox (
+    consumer integer not null,
+    source text not null,
+    id text not null,
+    state text not null default 'p',         
+    hash blob not null,
+    changed_at real not null default ((julianday('now') - 2440587.5) * 86400.0),
+    result blob, expires real, key_digest blob,
+    primary key (consumer, id, source)
+) strict, without rowid;
+INSERT INTO "bothends_inbox" VALUES(1,'depot','01a2e29c-60e3-7283-aa21-3c767fe384cf','p',X'462F81F8ED0D971E277A656FA82FBE5EB7B58A2589CCA841DAF0A9077375ECE3',1.79909822898601579662e+09,NULL,NULL,NULL);
+INSERT INTO "bothends_inbox" VALUES(1,'depot','01a2e29c-60e4-7353-9ff0-9ac1725a3901','k',X'58F80105E5F16CEB32B6FC047E4F136389FE813523DA9E5926B696FDEACDEF6D',1.79909822898400425907e+09,NULL,NULL,NULL);
+INSERT INTO "bothends_inbox" VALUES(1,'depot','01a2e29c-60e4-7353-9ff0-9ac1eb194aa1','d',X'F2CA880184033F63BF9762D3FB135DA4AC3575C7954A9F83D877D6DBC4DB4119',1.79909822899201059338e+09,NULL,NULL,NULL);
+INSERT INTO "bothends_inbox" VALUES(2,'depot','01a2e29c-60e0-72e9-8dc4-860324402e92','p',X'8750FF657001928523459A91A158C6626EE4164493168EB8D650EE3C0E3EC015',1.79909822900198841091e+09,NULL,NULL,NULL);
+INSERT INTO "bothends_inbox" VALUES(2,'depot','01a2e29c-60e2-702a-b530-e1e876d239ea','k',X'CCB82096C0D08415D1776142CD7E627A4FF3775137E51470CF7FA7197AEC906C',1.79909822900701761244e+09,NULL,NULL,NULL);
+INSERT INTO "bothends_inbox" VALUES(2,'depot','01a2e29c-60e2-702a-b530-e1e8d3155dba','k',X'E50655CB233FC0B0EB693D0667C933DF73BA7305D8898A7F438EF8425413112E',1.79909822900701761244e+09,NULL,NULL,NULL);
+INSERT INTO "bothends_inbox" VALUES(2,'depot','01a2e29c-60e2-702a-b530-e1e936a78bf6','d',X'FF39754D9C652B701D49975CBD3B27D6595B5C8F58ABBA2020DBDD66D2915F1E',1.79909822900701761244e+09,NULL,NULL,NULL);
+INSERT INTO "bothends_inbox" VALUES(2,'depot','01a2e29c-6347-7075-bfd8-68fd34d5afcc','p',X'06381D229DB50714C8E2846B8734E809A21C3A45D8F83F3944BAE3E7E614835E',1799098229.58899,NULL,NULL,NULL);
+CREATE TABLE bothends_kept (
+    id integer primary key autoincrement,
+    source text not null,
+    topic text not null,
+    at real not null,
+    count integer not null,
+    size integer not null,
+    manifest integer,
+    pages integer not null default 0,
+    ids blob not null,
+    events blob not null
+) strict;
+INSERT INTO "bothends_kept" VALUES(1,'depot','depot.parcels',1.79909822897201490407e+09,4,629,1,1,X'7B226465706F742E70617263656C223A5B2230316132653239632D363065302D373265392D386463342D383630333234343032653932222C2230316132653239632D363065322D373032612D623533302D653165383736643233396561222C2230316132653239632D363065322D373032612D623533302D653165386433313535646261222C2230316132653239632D363065322D373032612D623533302D653165393336613738626636225D7D',X'949E000100C42430316132653239632D363065302D373265392D386463342D383630333234343032653932A56465706F74AC6465706F742E70617263656CAD6465706F742E70617263656C73C40161C41B7B226B6579223A2261222C226E616D65223A22646F6E652D31227DB06170706C69636174696F6E2F6A736F6EC41B323032372D30312D30345432313A33303A32382E3936303839305A01C0C09E000200C42430316132653239632D363065322D373032612D623533302D653165383736643233396561A56465706F74AC6465706F742E70617263656CAD6465706F742E70617263656C73C40162C41D7B226B6579223A2262222C226E616D65223A227061726B65642D31227DB06170706C69636174696F6E2F6A736F6EC41B323032372D30312D30345432313A33303A32382E3936323338395A01C0C09E000300C42430316132653239632D363065322D373032612D623533302D653165386433313535646261A56465706F74AC6465706F742E70617263656CAD6465706F742E70617263656C73C40162C41D7B226B6579223A2262222C226E616D65223A22626568696E642D31227DB06170706C69636174696F6E2F6A736F6EC41B323032372D30312D30345432313A33303A32382E3936323438355A01C0C09E000400C42430316132653239632D363065322D373032612D623533302D653165393336613738626636A56465706F74AC6465706F742E70617263656CAD6465706F742E70617263656C73C40163C41B7B226B6579223A2263222C226E616D65223A22646561642D31227DB06170706C69636174696F6E2F6A736F6EC41B323032372D30312D30345432313A33303A32382E3936323533395A01C0C0');
+INSERT INTO "bothends_kept" VALUES(2,'depot','depot.tasks.default',1.79909822897201490407e+09,3,1055,1,1,X'7B22646A616E676F2E7461736B223A5B2230316132653239632D363065332D373238332D616132312D336337363766653338346366222C2230316132653239632D363065342D373335332D396666302D396163313732356133393031222C2230316132653239632D363065342D373335332D396666302D396163316562313934616131225D7D',X'939E000500C42430316132653239632D363065332D373238332D616132312D336337363766653338346366A56465706F74AB646A616E676F2E7461736BB36465706F742E7461736B732E64656661756C74C0C4A47B227461736B223A2274657374732E72656C65617365732E73746F7265642E6465706F742E7461736B732E6C6162656C222C2261726773223A5B22646F6E652D32225D2C226B7761726773223A7B226B6579223A22646F6E652D32227D2C226172675F6E616D6573223A5B226E616D65225D2C227072696F72697479223A302C2269735F6173796E63223A66616C73652C226861735F726573756C74223A66616C73657DB06170706C69636174696F6E2F6A736F6EC41B323032372D30312D30345432313A33303A32382E3936333537305A01D9357B227375626A656374223A2274657374732E72656C65617365732E73746F7265642E6465706F742E7461736B732E6C6162656C227DC09E000600C42430316132653239632D363065342D373335332D396666302D396163313732356133393031A56465706F74AB646A616E676F2E7461736BB36465706F742E7461736B732E64656661756C74C0C4A87B227461736B223A2274657374732E72656C65617365732E73746F7265642E6465706F742E7461736B732E6C6162656C222C2261726773223A5B227061726B65642D32225D2C226B7761726773223A7B226B6579223A227061726B65642D32227D2C226172675F6E616D6573223A5B226E616D65225D2C227072696F72697479223A302C2269735F6173796E63223A66616C73652C226861735F726573756C74223A66616C73657DB06170706C69636174696F6E2F6A736F6EC41B323032372D30312D30345432313A33303A32382E3936343231305A01D9357B227375626A656374223A2274657374732E72656C65617365732E73746F7265642E6465706F742E7461736B732E6C6162656C227DC09E000700C42430316132653239632D363065342D373335332D396666302D396163316562313934616131A56465706F74AB646A616E676F2E7461736BB36465706F742E7461736B732E64656661756C74C0C4A47B227461736B223A2274657374732E72656C65617365732E73746F7265642E6465706F742E7461736B732E6C6162656C222C2261726773223A5B22646561642D32225D2C226B7761726773223A7B226B6579223A22646561642D32227D2C226172675F6E616D6573223A5B226E616D65225D2C227072696F72697479223A302C2269735F6173796E63223A66616C73652C226861735F726573756C74223A66616C73657DB06170706C69636174696F6E2F6A736F6EC41B323032372D30312D30345432313A33303A32382E3936343339325A01D9357B227375626A656374223A2274657374732E72656C65617365732E73746F7265642E6465706F742E7461736B732E6C6162656C227DC0');
+INSERT INTO "bothends_kept" VALUES(3,'depot','depot.parcels',1799098229.356,2,313,2,1,X'7B226465706F742E70617263656C223A5B2230316132653239632D363236362D373136372D616431322D653038313937653462353835222C2230316132653239632D363236372D373134382D613337342D356631336663376664333936225D7D',X'929E000B00C42430316132653239632D363236362D373136372D616431322D653038313937653462353835A56465706F74AC6465706F742E70617263656CAD6465706F742E70617263656C73C40164C41B7B226B6579223A2264222C226E616D65223A226C6F73742D31227DB06170706C69636174696F6E2F6A736F6EC41B323032372D30312D30345432313A33303A32392E3335303230355A01C0C09E000C00C42430316132653239632D363236372D373134382D613337342D356631336663376664333936A56465706F74AC6465706F742E70617263656CAD6465706F742E70617263656C73C40165C41B7B226B6579223A2265222C226E616D65223A226C6F73742D32227DB06170706C69636174696F6E2F6A736F6EC41B323032372D30312D30345432313A33303A32392E3335313434375A01C0C0');
+INSERT INTO "bothends_kept" VALUES(4,'depot','depot.parcels',1.79909822958500671382e+09,1,163,3,1,X'7B226465706F742E70617263656C223A5B2230316132653239632D363334372D373037352D626664382D363866643334643561666363225D7D',X'919E000E00C42430316132653239632D363334372D373037352D626664382D363866643334643561666363A56465706F74AC6465706F742E70617263656CAD6465706F742E70617263656C73C40165C4217B226B6579223A2265222C226E616D65223A226F76657274616B696E672D31227DB06170706C69636174696F6E2F6A736F6EC41B323032372D30312D30345432313A33303A32392E3537353434375A01C0C0');
+INSERT INTO "bothends_kept" VALUES(5,'depot','depot.parcels',1.79909823044700169563e+09,2,317,4,1,X'7B226465706F742E70617263656C223A5B2230316132653239632D363661342D373239642D613465632D393335623839336430303862222C2230316132653239632D363661362D373230342D613964362D666162333162633563623230225D7D',X'929E001000C42430316132653239632D363661342D373239642D613465632D393335623839336430303862A56465706F74AC6465706F742E70617263656CAD6465706F742E70617263656C73C40161C41D7B226B6579223A2261222C226E616D65223A22756E726561642D31227DB06170706C69636174696F6E2F6A736F6EC41B323032372D30312D30345432313A33303A33302E3433363631305A01C0C09E001100C42430316132653239632D363661362D373230342D613964362D666162333162633563623230A56465706F74AC6465706F742E70617263656CAD6465706F742E70617263656C73C40162C41D7B226B6579223A2262222C226E616D65223A22756E726561642D32227DB06170706C69636174696F6E2F6A736F6EC41B323032372D30312D30345432313A33303A33302E3433383132325A01C0C0');
+INSERT INTO "bothends_kept" VALUES(6,'depot','depot.tasks.default',1.79909823044700169563e+09,1,355,2,1,X'7B22646A616E676F2E7461736B223A5B2230316132653239632D363661362D373230342D613964362D666162333331663435613737225D7D',X'919E001200C42430316132653239632D363661362D373230342D613964362D666162333331663435613737A56465706F74AB646A616E676F2E7461736BB36465706F742E7461736B732E64656661756C74C0C4A87B227461736B223A2274657374732E72656C65617365732E73746F7265642E6465706F742E7461736B732E6C6162656C222C2261726773223A5B22756E726561642D33225D2C226B7761726773223A7B226B6579223A22756E726561642D33227D2C226172675F6E616D6573223A5B226E616D65225D2C227072696F72697479223A302C2269735F6173796E63223A66616C73652C226861735F726573756C74223A66616C73657DB06170706C69636174696F6E2F6A736F6EC41B323032372D30312D30345432313A33303A33302E3433383438395A01D9357B227375626A656374223A2274657374732E72656C65617365732E73746F7265642E6465706F742E7461736B732E6C6162656C227DC0');
+INSERT INTO "bothends_kept" VALUES(7,'depot','depot.parcels',1.79909823058999037738e+09,1,161,NULL,0,X'7B226465706F742E70617263656C223A5B2230316132653239632D363733612D373262362D383935302D343339383661643035366232225D7D',X'919E001500C42430316132653239632D363733612D373262362D383935302D343339383661643035366232A56465706F74AC6465706F742E70617263656CAD6465706F742E70617263656C73C40161C41F7B226B6579223A2261222C226E616D65223A22756E6C69737465642D31227DB06170706C69636174696F6E2F6A736F6EC41B323032372D30312D30345432313A33303A33302E3538363031375A01C0C0');
+CREATE TABLE bothends_kept_topics (
+    source text not null,
+    topic text not null,
+    outbox text not null,
+    began real not null,
+    listed integer not null default 0,
+    added integer not null default 0,
+    listed_at real not null,
+    busy_at real not null,
+    ended integer not null default 0,
+    primary key (source, topic)
+) strict;
+INSERT INTO "bothends_kept_topics" VALUES('depot','depot.parcels','e778277bec44446d',1.79909822897201490407e+09,4,4,1.79909823048498177531e+09,1.79909823048498177531e+09,0);
+INSERT INTO "bothends_kept_topics" VALUES('depot','depot.tasks.default','2b0fa9c85af44e22',1.79909822897201490407e+09,2,2,1.79909823048498177531e+09,1.79909823048498177531e+09,0);
+CREATE TABLE bothends_limit_counters (
+    name text primary key,
+    slot_at real not null,
+    expires real not null,
+    turns text not null default '[]'
+) strict, without rowid;
+CREATE TABLE bothends_manifests (
+    id integer primary key autoincrement,
+    consumer integer not null,
+    origin integer not null,
+    number integer not null,
+    since real not null,
+    count integer not null,
+    missing integer not null default 0,
+    pages blob not null
+) strict;
+INSERT INTO "bothends_manifests" VALUES(3,2,2,2,1799098229.356,2,1,X'5B5B313739393039383232392E3335362C7B226465706F742E70617263656C223A5B2230316132653239632D363236362D373136372D616431322D653038313937653462353835222C2230316132653239632D363236372D373134382D613337342D356631336663376664333936225D7D5D5D');
+CREATE TABLE bothends_meta (
+    name text primary key,
+    value text not null
+) strict;
+INSERT INTO "bothends_meta" VALUES('schema_version','12');
+INSERT INTO "bothends_meta" VALUES('oldest_code','1');
+INSERT INTO "bothends_meta" VALUES('id','a9ff27f5ecca35a0');
+INSERT INTO "bothends_meta" VALUES('cluster','sqlite');
+INSERT INTO "bothends_meta" VALUES('broker','embedded:059d1c63d2f44ded9aad3299436f615b');
+INSERT INTO "bothends_meta" VALUES('answers:1:depot.tasks-high.default','1799098228.93399 [{"django.task": ["Backend._handler.<locals>.run_task", 1799098228.9339945, -1.0, -1.0, -1.0, null]}, true, -1.0]');
+INSERT INTO "bothends_meta" VALUES('answers:1:depot.tasks-low.default','1799098228.93399 [{"django.task": ["Backend._handler.<locals>.run_task", 1799098228.9339945, -1.0, -1.0, -1.0, null]}, true, -1.0]');
+INSERT INTO "bothends_meta" VALUES('answers:1:depot.tasks.default','1799098228.93399 [{"django.task": ["Backend._handler.<locals>.run_task", 1799098228.9339945, -1.0, -1.0, -1.0, null]}, true, -1.0]');
+INSERT INTO "bothends_meta" VALUES('handler:1:django.task Backend._handler.<locals>.run_task','1799098229.56099');
+INSERT INTO "bothends_meta" VALUES('bands:1:depot-1 (309504), process 10337','1799098229.56099');
+INSERT INTO "bothends_meta" VALUES('start:1:c219170ed78341ddbc451f2a4efd87fa','1799098228.935');
+INSERT INTO "bothends_meta" VALUES('address:1:a9ff27f5ecca35a0/9977971 sqlite:///shop.db','1799098229.56401');
+INSERT INTO "bothends_meta" VALUES('publish depot','{"attempts": 10, "first_s": 1.0, "factor": 2.0, "cap_s": 300.0, "then": "hold"}');
+INSERT INTO "bothends_meta" VALUES('keep:depot','[315360000.0, true, 0.0, 1799098230.5829897]');
+INSERT INTO "bothends_meta" VALUES('answers:2:depot.parcels','1799098228.94502 [{"depot.parcel": ["declare.<locals>.shelve", 1799098228.9440126, -1.0, -1.0, -1.0, null]}, true, -1.0]');
+INSERT INTO "bothends_meta" VALUES('handler:2:depot.parcel declare.<locals>.shelve','1799098229.55902');
+INSERT INTO "bothends_meta" VALUES('start:2:e3d8653059ce4a669c9faa4e0bea3498','1799098228.94598');
+INSERT INTO "bothends_meta" VALUES('address:2:a9ff27f5ecca35a0/9977971 sqlite:///shop.db','1799098229.563');
+INSERT INTO "bothends_meta" VALUES('reads:1:depot.tasks-high.default','1799098228.955 [false, 1799098228.9539905, -1.0]');
+INSERT INTO "bothends_meta" VALUES('reads:1:depot.tasks-low.default','1799098228.955 [false, 1799098228.954996, -1.0]');
+INSERT INTO "bothends_meta" VALUES('reads:1:depot.tasks.default','1799098228.955 [false, 1799098228.954996, -1.0]');
+INSERT INTO "bothends_meta" VALUES('reads:2:depot.parcels','1799098228.96602 [false, 1799098228.96602, -1.0]');
+INSERT INTO "bothends_meta" VALUES('notice:89dba3a1a256917e','1799098228.997 []');
+INSERT INTO "bothends_meta" VALUES('received:1:django.task','1799098230.377');
+INSERT INTO "bothends_meta" VALUES('received:2:depot.parcel','1799098230.37901');
+INSERT INTO "bothends_meta" VALUES('start:2:78c58a5a351c42f3982194b73cf43eef','1799098229.56199');
+INSERT INTO "bothends_meta" VALUES('start:1:3fa4c9aeff044ed5819b853ebe72ffb9','1799098229.563');
+CREATE TABLE bothends_outages (
+    consumer integer not null,
+    handler text not null,
+    version integer not null,
+    state text not null,
+    system text not null,
+    call text not null,
+    since real not null,
+    next_at real not null,
+    serial integer not null,
+    proven integer not null,
+    keys text not null,
+    probe text not null,
+    probes integer not null,
+    pace integer not null,
+    primary key (consumer, handler)
+) strict;
+CREATE TABLE bothends_outbox (
+    seq integer primary key autoincrement,
+    key_lane integer,              
+    lane integer not null generated always as (coalesce(key_lane, seq & 63)) stored,
+    id text not null,
+    source text not null,
+    type text not null,
+    topic text not null,
+    key blob,
+    body blob,                     
+    content_type text,
+    time text not null,
+    version integer not null default 1,
+    attributes text,
+    headers blob,
+    deliver_at real                
+) strict;
+INSERT INTO "bothends_outbox" VALUES(22,10,'01a2e29c-6779-733d-870d-83995ea8867f','depot','depot.parcel','depot.parcels',X'61',X'7B226B6579223A2261222C226E616D65223A2277616974696E672D31227D','application/json','2027-01-04T21:30:30.649206Z',1,NULL,NULL,NULL);
+INSERT INTO "bothends_outbox" VALUES(23,62,'01a2e29c-6779-733d-870d-839a56ff4141','depot','depot.parcel','depot.parcels',X'62',X'7B226B6579223A2262222C226E616D65223A2277616974696E672D32227D','application/json','2027-01-04T21:30:30.649449Z',1,NULL,NULL,NULL);
+INSERT INTO "bothends_outbox" VALUES(24,NULL,'01a2e29c-6779-733d-870d-839a63172a79','depot','django.task','depot.tasks.default',NULL,X'7B227461736B223A2274657374732E72656C65617365732E73746F7265642E6465706F742E7461736B732E6C6162656C222C2261726773223A5B2277616974696E672D33225D2C226B7761726773223A7B226B6579223A2277616974696E672D33227D2C226172675F6E616D6573223A5B226E616D65225D2C227072696F72697479223A302C2269735F6173796E63223A66616C73652C226861735F726573756C74223A66616C73657D','application/json','2027-01-04T21:30:30.649759Z',1,'{"subject":"tests.releases.stored.depot.tasks.label"}',NULL,NULL);
+CREATE TABLE bothends_parked (
+    consumer integer not null,
+    topic text not null,
+    keyed integer not null,
+    key blob not null,
+    position integer not null,               
+    source text not null,
+    id text not null,
+    type text not null,
+    hash blob not null,
+    record_log text not null,                
+    record_partition integer not null,
+    record_offset integer not null,
+    timestamp_ms integer not null,
+    record_key blob,
+    body blob,
+    headers blob not null,
+    attempts integer not null default 0,
+    crashes integer not null default 0,
+    redrives integer not null default 0,
+    dead_letter integer,
+    reason text not null default '',
+    error text not null default '',
+    history text not null default '[]',
+    parked_at real not null default ((julianday('now') - 2440587.5) * 86400.0),
+    primary key (consumer, topic, key, keyed, position)
+) strict;
+INSERT INTO "bothends_parked" VALUES(1,'depot.tasks.default',0,X'30316132653239632D363065342D373335332D396666302D396163313732356133393031',1,'depot','01a2e29c-60e4-7353-9ff0-9ac1725a3901','django.task',X'58F80105E5F16CEB32B6FC047E4F136389FE813523DA9E5926B696FDEACDEF6D','68b54414e4464874a6322d157ac1cc42',0,0,1799098228970,NULL,X'7B227461736B223A2274657374732E72656C65617365732E73746F7265642E6465706F742E7461736B732E6C6162656C222C2261726773223A5B227061726B65642D32225D2C226B7761726773223A7B226B6579223A227061726B65642D32227D2C226172675F6E616D6573223A5B226E616D65225D2C227072696F72697479223A302C2269735F6173796E63223A66616C73652C226861735F726573756C74223A66616C73657D',X'9892AE63655F7370656376657273696F6EC403312E3092A563655F6964C42430316132653239632D363065342D373335332D396666302D39616331373235613339303192A963655F736F75726365C4056465706F7492A763655F74797065C40B646A616E676F2E7461736B92A763655F74696D65C41B323032372D30312D30345432313A33303A32382E3936343231305A92AE63655F6461746176657273696F6EC4013192AC636F6E74656E742D74797065C4106170706C69636174696F6E2F6A736F6E92AA63655F7375626A656374C42774657374732E72656C65617365732E73746F7265642E6465706F742E7461736B732E6C6162656C',3,0,0,NULL,'handler_error','RuntimeError: not now','[{"at": "2027-01-04T21:30:28.983Z", "attempt": 1, "error": "RuntimeError: not now", "traceback": "Traceback (most recent call last):\n  File \"/opt/python/lib/python3.11/site-packages/django_tasks/base.py\", line 165, in call\n    return self.func(*args, **kwargs)\n  File \"/opt/bothends/tests/releases/stored/depot/tasks.py\", line 15, in label\n    app.write(key, name)\n  File \"/opt/bothends/tests/releases/stored/depot/app.py\", line 66, in write\n    raise RuntimeError(\"not now\")\nRuntimeError: not now\n"}, {"at": "2027-01-04T21:30:29.582Z", "attempt": 2, "error": "RuntimeError: not now", "traceback": "Traceback (most recent call last):\n  File \"/opt/python/lib/python3.11/site-packages/django_tasks/base.py\", line 165, in call\n    return self.func(*args, **kwargs)\n  File \"/opt/bothends/tests/releases/stored/depot/tasks.py\", line 15, in label\n    app.write(key, name)\n  File \"/opt/bothends/tests/releases/stored/depot/app.py\", line 66, in write\n    raise RuntimeError(\"not now\")\nRuntimeError: not now\n"}, {"at": "2027-01-04T21:30:30.073Z", "attempt": 3, "error": "RuntimeError: not now", "traceback": "Traceback (most recent call last):\n  File \"/opt/python/lib/python3.11/site-packages/django_tasks/base.py\", line 165, in call\n    return self.func(*args, **kwargs)\n  File \"/opt/bothends/tests/releases/stored/depot/tasks.py\", line 15, in label\n    app.write(key, name)\n  File \"/opt/bothends/tests/releases/stored/depot/app.py\", line 66, in write\n    raise RuntimeError(\"not now\")\nRuntimeError: not now\n"}]',1.79909822898501014706e+09);
+INSERT INTO "bothends_parked" VALUES(2,'depot.parcels',1,X'62',3,'depot','01a2e29c-60e2-702a-b530-e1e876d239ea','depot.parcel',X'CCB82096C0D08415D1776142CD7E627A4FF3775137E51470CF7FA7197AEC906C','a9fd0b27875e46709376db29bac58f2e',1,1,1799098228970,X'62',X'7B226B6579223A2262222C226E616D65223A227061726B65642D31227D',X'9892AE63655F7370656376657273696F6EC403312E3092A563655F6964C42430316132653239632D363065322D373032612D623533302D65316538373664323339656192A963655F736F75726365C4056465706F7492A763655F74797065C40C6465706F742E70617263656C92A763655F74696D65C41B323032372D30312D30345432313A33303A32382E3936323338395A92AE63655F6461746176657273696F6EC4013192AC636F6E74656E742D74797065C4106170706C69636174696F6E2F6A736F6E92AF63655F706172746974696F6E6B6579C40162',3,0,0,NULL,'handler_error','RuntimeError: not now','[{"at": "2027-01-04T21:30:29.005Z", "attempt": 1, "error": "RuntimeError: not now", "traceback": "Traceback (most recent call last):\n  File \"/opt/bothends/tests/releases/stored/depot/app.py\", line 74, in shelve\n    write(parcel.key, parcel.name, None if DJANGO else ctx.connection)\n  File \"/opt/bothends/tests/releases/stored/depot/app.py\", line 66, in write\n    raise RuntimeError(\"not now\")\nRuntimeError: not now\n"}, {"at": "2027-01-04T21:30:29.578Z", "attempt": 2, "error": "RuntimeError: not now", "traceback": "Traceback (most recent call last):\n  File \"/opt/bothends/tests/releases/stored/depot/app.py\", line 74, in shelve\n    write(parcel.key, parcel.name, None if DJANGO else ctx.connection)\n  File \"/opt/bothends/tests/releases/stored/depot/app.py\", line 66, in write\n    raise RuntimeError(\"not now\")\nRuntimeError: not now\n"}, {"at": "2027-01-04T21:30:30.070Z", "attempt": 3, "error": "RuntimeError: not now", "traceback": "Traceback (most recent call last):\n  File \"/opt/bothends/tests/releases/stored/depot/app.py\", line 74, in shelve\n    write(parcel.key, parcel.name, None if DJANGO else ctx.connection)\n  File \"/opt/bothends/tests/releases/stored/depot/app.py\", line 66, in write\n    raise RuntimeError(\"not now\")\nRuntimeError: not now\n"}]',1.79909822900701761244e+09);
+INSERT INTO "bothends_parked" VALUES(2,'depot.parcels',1,X'62',4,'depot','01a2e29c-60e2-702a-b530-e1e8d3155dba','depot.parcel',X'E50655CB233FC0B0EB693D0667C933DF73BA7305D8898A7F438EF8425413112E','a9fd0b27875e46709376db29bac58f2e',1,2,1799098228970,X'62',X'7B226B6579223A2262222C226E616D65223A22626568696E642D31227D',X'9892AE63655F7370656376657273696F6EC403312E3092A563655F6964C42430316132653239632D363065322D373032612D623533302D65316538643331353564626192A963655F736F75726365C4056465706F7492A763655F74797065C40C6465706F742E70617263656C92A763655F74696D65C41B323032372D30312D30345432313A33303A32382E3936323438355A92AE63655F6461746176657273696F6EC4013192AC636F6E74656E742D74797065C4106170706C69636174696F6E2F6A736F6E92AF63655F706172746974696F6E6B6579C40162',0,0,0,NULL,'behind','','[]',1.79909822900701761244e+09);
+CREATE TABLE bothends_parked_seq (
+    one integer primary key check (one = 1),
+    last_value integer not null
+) strict;
+INSERT INTO "bothends_parked_seq" VALUES(1,5);
+CREATE TABLE bothends_redrive_jobs (
+    id integer primary key autoincrement,
+    request text unique,
+    state text not null default 'running',
+    by text not null,
+    reason text not null,
+    consumers text not null default '[]',
+    fingerprint text not null,
+    decisions text not null,
+    rate real,
+    stop_after_failures integer,
+    total integer not null default 0,
+    waiting integer not null default 0,
+    done integer not null default 0,
+    failed_again integer not null default 0,
+    skipped integer not null default 0,
+    refused integer not null default 0,
+    refusals text not null default '[]',
+    paced real,
+    next_at real,
+    at real not null,
+    changed_at real not null
+) strict;
+CREATE TABLE bothends_redrive_letters (
+    job integer not null,
+    sent integer not null default 0,
+    position integer not null,
+    letter integer not null,
+    state text not null,
+    redrives integer not null,
+    primary key (job, sent, position, letter)
+) strict, without rowid;
+CREATE TABLE bothends_relay_lanes (
+    lane integer primary key check (lane between 0 and 63),
+    relay integer
+) strict;
+INSERT INTO "bothends_relay_lanes" VALUES(0,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(1,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(2,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(3,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(4,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(5,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(6,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(7,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(8,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(9,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(10,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(11,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(12,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(13,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(14,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(15,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(16,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(17,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(18,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(19,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(20,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(21,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(22,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(23,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(24,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(25,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(26,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(27,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(28,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(29,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(30,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(31,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(32,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(33,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(34,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(35,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(36,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(37,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(38,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(39,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(40,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(41,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(42,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(43,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(44,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(45,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(46,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(47,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(48,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(49,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(50,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(51,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(52,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(53,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(54,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(55,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(56,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(57,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(58,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(59,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(60,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(61,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(62,NULL);
+INSERT INTO "bothends_relay_lanes" VALUES(63,NULL);
+CREATE TABLE bothends_relay_progress (
+    id integer primary key autoincrement,
+    relay integer not null,
+    lanes integer not null,                  
+    hwm integer not null,
+    published integer not null default 0,
+    at real not null default ((julianday('now') - 2440587.5) * 86400.0)
+) strict;
+INSERT INTO "bothends_relay_progress" VALUES(1,1,-1,8,7,1.79909822897201490407e+09);
+INSERT INTO "bothends_relay_progress" VALUES(2,1,-1,10,2,1.79909822900198841091e+09);
+INSERT INTO "bothends_relay_progress" VALUES(3,2,-1,12,2,1.79909822935700559618e+09);
+INSERT INTO "bothends_relay_progress" VALUES(4,2,-1,13,1,1.79909822940898680683e+09);
+INSERT INTO "bothends_relay_progress" VALUES(5,3,-1,14,1,1.7990982295860126019e+09);
+INSERT INTO "bothends_relay_progress" VALUES(6,3,-1,15,1,1.79909822960999155041e+09);
+INSERT INTO "bothends_relay_progress" VALUES(7,4,-1,18,3,1.79909823044700169563e+09);
+INSERT INTO "bothends_relay_progress" VALUES(8,4,-1,20,2,1.79909823048900508876e+09);
+INSERT INTO "bothends_relay_progress" VALUES(9,5,-1,21,1,1.79909823058999037738e+09);
+CREATE TABLE bothends_relays (
+    id integer primary key autoincrement,    
+    name text not null,
+    pid integer not null,
+    host text not null,
+    process text not null default '',        
+    started_at real not null default ((julianday('now') - 2440587.5) * 86400.0),
+    lease_s real not null,
+    lease_until real not null,
+    boot text not null,
+    boot_until real not null,
+    state text not null default 'ok',
+    detail text not null default '',
+    
+    wants text not null default 'poll',
+    source text not null default 'poll',
+    reason text not null default ''
+) strict;
+CREATE TABLE bothends_requests (
+    id text not null,
+    source text not null,
+    type text not null,
+    hash blob not null,
+    asked_at real not null,
+    deadline real not null,
+    replied_at real,
+    reply_type text,
+    reply_version integer,
+    reply blob,
+    replies integer not null default 0, key_digest blob,
+    primary key (id, source)
+) strict;
+CREATE TABLE bothends_resent_keys (
+    consumer integer not null,
+    resend text not null,
+    topic text not null,
+    key blob not null,
+    probes integer not null,
+    newest integer not null,
+    at real not null,
+    primary key (consumer, resend, topic, key)
+) strict;
+CREATE TABLE bothends_runs (
+    id integer primary key autoincrement,
+    consumer integer not null,
+    worker text not null,
+    backend_pid integer not null,
+    messages text not null,
+    alone integer not null default 0,
+    crashes integer not null default 0,
+    opened real not null default ((julianday('now') - 2440587.5) * 86400.0),
+    voided integer not null default 0
+, lapses integer not null default 0, call text not null default '', slots text) strict;
+CREATE TABLE bothends_sagas (
+    consumer integer not null,
+    key blob not null,
+    id text not null,
+    record blob not null,
+    format integer not null default 1,
+    started real not null,
+    status text not null default 'unstarted',
+    phase text not null default 'unstarted',
+    fire_at real,
+    alarm_at real,
+    trouble text,
+    closed real,
+    primary key (consumer, key)
+) strict;
+CREATE TABLE bothends_sequences (
+    consumer integer not null,
+    topic text not null,
+    key text not null,
+    reached integer not null default 0,
+    primary key (consumer, topic, key)
+) strict, without rowid;
+CREATE TABLE bothends_sources (
+    id integer primary key autoincrement,
+    consumer integer not null,
+    topic text not null,
+    source text not null,
+    outbox text not null,
+    epoch text not null,
+    began real not null,
+    number integer not null,
+    gaps text not null default '[]',
+    since real not null,
+    until real not null,
+    stated real not null default 0,
+    ended integer not null default 0,
+    unverified integer not null default 0,
+    quiet_since real not null,
+    checked_at real not null,
+    unique (consumer, topic, source, outbox, epoch)
+) strict;
+INSERT INTO "bothends_sources" VALUES(1,1,'depot.tasks.default','depot','2b0fa9c85af44e22','0cd8666848bf286d',1.79909822897201490407e+09,1,'[]',1.79909822897201490407e+09,1.79909822897201490407e+09,1.79909822897201490407e+09,0,0,1.79909822923598432535e+09,1.79909822960198521619e+09);
+INSERT INTO "bothends_sources" VALUES(2,2,'depot.parcels','depot','e778277bec44446d','0cd8666848bf286d',1.79909822897201490407e+09,3,'[]',1.79909822897201490407e+09,1.79909822958500671382e+09,1.79909822958500671382e+09,0,0,1.79909822985601711275e+09,1.79909822985601711275e+09);
+CREATE TABLE bothends_tasks (
+    id text not null,
+    source text not null,
+    consumer text not null,
+    topic text not null,
+    call text not null,
+    state text not null default 'open',
+    outcome text,
+    unique_key blob,
+    due real not null,
+    keep_s real not null,
+    check_at real not null,
+    primary key (id, source)
+) strict;
+CREATE TABLE bothends_timers (
+    source text not null,
+    name text not null,
+    due_at real not null,
+    latest_at real,
+    moves integer not null default 0,
+    error text,
+    strict integer not null default 0,
+    id text not null, type text not null, topic text not null, key blob, body blob,
+    content_type text, time text not null, version integer not null, attributes text, headers blob,
+    primary key (source, name)
+) strict;
+CREATE TABLE "django_content_type" ("id" integer NOT NULL PRIMARY KEY AUTOINCREMENT, "app_label" varchar(100) NOT NULL, "model" varchar(100) NOT NULL);
+INSERT INTO "django_content_type" VALUES(1,'auth','permission');
+INSERT INTO "django_content_type" VALUES(2,'auth','group');
+INSERT INTO "django_content_type" VALUES(3,'auth','user');
+INSERT INTO "django_content_type" VALUES(4,'contenttypes','contenttype');
+INSERT INTO "django_content_type" VALUES(5,'bothends','dashboard');
+CREATE TABLE "django_migrations" ("id" integer NOT NULL PRIMARY KEY AUTOINCREMENT, "app" varchar(255) NOT NULL, "name" varchar(255) NOT NULL, "applied" datetime NOT NULL);
+INSERT INTO "django_migrations" VALUES(1,'contenttypes','0001_initial','2027-01-04 21:30:28.596954');
+INSERT INTO "django_migrations" VALUES(2,'contenttypes','0002_remove_content_type_name','2027-01-04 21:30:28.600730');
+INSERT INTO "django_migrations" VALUES(3,'auth','0001_initial','2027-01-04 21:30:28.607503');
+INSERT INTO "django_migrations" VALUES(4,'auth','0002_alter_permission_name_max_length','2027-01-04 21:30:28.611627');
+INSERT INTO "django_migrations" VALUES(5,'auth','0003_alter_user_email_max_length','2027-01-04 21:30:28.615838');
+INSERT INTO "django_migrations" VALUES(6,'auth','0004_alter_user_username_opts','2027-01-04 21:30:28.619609');
+INSERT INTO "django_migrations" VALUES(7,'auth','0005_alter_user_last_login_null','2027-01-04 21:30:28.623365');
+INSERT INTO "django_migrations" VALUES(8,'auth','0006_require_contenttypes_0002','2027-01-04 21:30:28.624258');
+INSERT INTO "django_migrations" VALUES(9,'auth','0007_alter_validators_add_error_messages','2027-01-04 21:30:28.626814');
+INSERT INTO "django_migrations" VALUES(10,'auth','0008_alter_user_username_max_length','2027-01-04 21:30:28.630463');
+INSERT INTO "django_migrations" VALUES(11,'auth','0009_alter_user_last_name_max_length','2027-01-04 21:30:28.634292');
+INSERT INTO "django_migrations" VALUES(12,'auth','0010_alter_group_name_max_length','2027-01-04 21:30:28.637913');
+INSERT INTO "django_migrations" VALUES(13,'auth','0011_update_proxy_permissions','2027-01-04 21:30:28.640486');
+INSERT INTO "django_migrations" VALUES(14,'auth','0012_alter_user_first_name_max_length','2027-01-04 21:30:28.644220');
+INSERT INTO "django_migrations" VALUES(15,'bothends','0001_tables','2027-01-04 21:30:28.662597');
+INSERT INTO "django_migrations" VALUES(16,'bothends','0002_permissions','2027-01-04 21:30:28.664136');
+INSERT INTO "django_migrations" VALUES(17,'bothends','0003_verification','2027-01-04 21:30:28.669512');
+INSERT INTO "django_migrations" VALUES(18,'bothends','0004_workers','2027-01-04 21:30:28.674373');
+INSERT INTO "django_migrations" VALUES(19,'bothends','0005_tasks','2027-01-04 21:30:28.679187');
+INSERT INTO "django_migrations" VALUES(20,'bothends','0006_flow','2027-01-04 21:30:28.684175');
+INSERT INTO "django_migrations" VALUES(21,'bothends','0007_sagas','2027-01-04 21:30:28.689025');
+CREATE TABLE handled (n integer primary key, key text, name text);
+INSERT INTO "handled" VALUES(1,'done-2','done-2');
+INSERT INTO "handled" VALUES(2,'a','done-1');
+INSERT INTO "handled" VALUES(3,'e','overtaking-1');
+CREATE UNIQUE INDEX "django_content_type_app_label_model_76bd3d3b_uniq" ON "django_content_type" ("app_label", "model");
+CREATE UNIQUE INDEX "auth_group_permissions_group_id_permission_id_0cd325b0_uniq" ON "auth_group_permissions" ("group_id", "permission_id");
+CREATE INDEX "auth_group_permissions_group_id_b120cbf9" ON "auth_group_permissions" ("group_id");
+CREATE INDEX "auth_group_permissions_permission_id_84c5c92e" ON "auth_group_permissions" ("permission_id");
+CREATE UNIQUE INDEX "auth_user_groups_user_id_group_id_94350c0c_uniq" ON "auth_user_groups" ("user_id", "group_id");
+CREATE INDEX "auth_user_groups_user_id_6a12ed8b" ON "auth_user_groups" ("user_id");
+CREATE INDEX "auth_user_groups_group_id_97559544" ON "auth_user_groups" ("group_id");
+CREATE UNIQUE INDEX "auth_user_user_permissions_user_id_permission_id_14a6b632_uniq" ON "auth_user_user_permissions" ("user_id", "permission_id");
+CREATE INDEX "auth_user_user_permissions_user_id_a95ead1b" ON "auth_user_user_permissions" ("user_id");
+CREATE INDEX "auth_user_user_permissions_permission_id_1fbb5f2c" ON "auth_user_user_permissions" ("permission_id");
+CREATE UNIQUE INDEX "auth_permission_content_type_id_codename_01ab375a_uniq" ON "auth_permission" ("content_type_id", "codename");
+CREATE INDEX "auth_permission_content_type_id_2f476e4b" ON "auth_permission" ("content_type_id");
+CREATE UNIQUE INDEX bothends_outbox_id on bothends_outbox (id, source);
+CREATE INDEX bothends_given_ids_given_at on bothends_given_ids (given_at);
+CREATE INDEX bothends_held_key on bothends_held (lane, topic, key, seq) where not passed;
+CREATE INDEX bothends_held_next_at on bothends_held (next_at) where next_at is not null;
+CREATE INDEX bothends_held_unavailable on bothends_held (topic, seq) where state = 'unavailable';
+CREATE INDEX bothends_held_request on bothends_held (seq) where owner_request is not null;
+CREATE INDEX bothends_held_turn on bothends_held (lane, topic, key) where next_at is not null;
+CREATE VIEW bothends_held_heads as select seq, lane, topic, key from bothends_held where next_at is not null;
+CREATE TRIGGER bothends_held_heads_kept instead of insert on bothends_held_heads begin
+    update bothends_held set next_at = null
+    where lane = new.lane and topic = new.topic and key = new.key and next_at is not null
+      and (passed or state not in ('retrying', 'behind') or exists (select 1 from bothends_held b where
+        b.lane = bothends_held.lane and b.topic = bothends_held.topic and b.key = bothends_held.key and not b.passed
+        and b.seq < bothends_held.seq));
+    update bothends_held set next_at = (julianday('now') - 2440587.5) * 86400.0
+    where seq = (select b.seq from bothends_held b where b.lane = new.lane and b.topic = new.topic and b.key = new.key
+        and not b.passed order by b.seq limit 1) and state in ('retrying', 'behind') and next_at is null;
+    update bothends_held set next_at = (julianday('now') - 2440587.5) * 86400.0
+    where new.key is null and seq = new.seq and not passed and state in ('retrying', 'behind') and next_at is null;
+end;
+CREATE TRIGGER bothends_held_inserted after insert on bothends_held begin
+    insert into bothends_held_heads (seq, lane, topic, key) values (new.seq, new.lane, new.topic, new.key);
+end;
+CREATE TRIGGER bothends_held_updated after update of state, passed, next_at on bothends_held begin
+    insert into bothends_held_heads (seq, lane, topic, key) values (new.seq, new.lane, new.topic, new.key);
+end;
+CREATE TRIGGER bothends_held_deleted after delete on bothends_held begin
+    insert into bothends_held_heads (seq, lane, topic, key) values (old.seq, old.lane, old.topic, old.key);
+end;
+CREATE INDEX bothends_delayed_deliver_at on bothends_delayed (deliver_at);
+CREATE INDEX bothends_inbox_changed_at on bothends_inbox (consumer, changed_at) where state = 'p';
+CREATE INDEX bothends_blocked_keys_next_at on bothends_blocked_keys (consumer, next_at) where state <> 'held';
+CREATE INDEX bothends_parked_id on bothends_parked (consumer, id);
+CREATE INDEX bothends_dead_letters_message_id on bothends_dead_letters (consumer, message_id);
+CREATE INDEX bothends_dead_letters_closed on bothends_dead_letters (changed_at) where state in ('done', 'discarded');
+CREATE UNIQUE INDEX bothends_dead_letters_origin
+    on bothends_dead_letters (consumer, topic, record_log, record_partition, record_offset) where message_id = '';
+CREATE INDEX bothends_runs_consumer on bothends_runs (consumer);
+CREATE INDEX bothends_effects_changed_at on bothends_effects (changed_at);
+CREATE INDEX bothends_inbox_expires on bothends_inbox (expires) where expires is not null;
+CREATE INDEX bothends_requests_deadline on bothends_requests (deadline);
+CREATE INDEX bothends_dead_letters_cause on bothends_dead_letters (consumer, fingerprint, position) where state = 'open';
+CREATE INDEX bothends_dead_letters_age on bothends_dead_letters (consumer, fingerprint, at) where state = 'open';
+CREATE INDEX bothends_dead_letters_order on bothends_dead_letters (position) where state = 'open';
+CREATE INDEX bothends_dead_letters_consumer on bothends_dead_letters (consumer, position) where state = 'open';
+CREATE INDEX bothends_dead_letters_key on bothends_dead_letters (consumer, topic, key, keyed) where state = 'open';
+CREATE INDEX bothends_audit_target on bothends_audit (target);
+CREATE INDEX bothends_audit_verb on bothends_audit (verb, at);
+CREATE VIEW bothends_dead_count as select hour, consumer, fingerprint, letters from bothends_dead_counts where false;
+CREATE TRIGGER bothends_dead_counted instead of insert on bothends_dead_count begin
+    insert into bothends_dead_counts (hour, consumer, fingerprint, letters)
+    values (new.hour, new.consumer, new.fingerprint, new.letters) on conflict do update set letters = letters + excluded.letters;
+    delete from bothends_dead_counts
+    where hour = new.hour and consumer = new.consumer and fingerprint = new.fingerprint and letters = 0;
+end;
+CREATE TRIGGER bothends_dead_inserted after insert on bothends_dead_letters begin
+    insert into bothends_dead_count select 0, new.consumer, new.fingerprint, 1 where new.state = 'open';
+    insert into bothends_dead_count values (max(1, cast(new.at / 3600 as integer)), new.consumer, new.fingerprint, 1);
+end;
+CREATE TRIGGER bothends_dead_updated after update of state, consumer, fingerprint on bothends_dead_letters begin
+    insert into bothends_dead_count select 0, old.consumer, old.fingerprint, -1 where old.state = 'open';
+    insert into bothends_dead_count select 0, new.consumer, new.fingerprint, 1 where new.state = 'open';
+    insert into bothends_dead_count select max(1, cast(new.changed_at / 3600 as integer)), new.consumer, new.fingerprint, 1
+    where new.state = 'open' and old.state = 'redriven';
+end;
+CREATE TRIGGER bothends_dead_deleted after delete on bothends_dead_letters when old.state = 'open' begin
+    insert into bothends_dead_count values (0, old.consumer, old.fingerprint, -1);
+end;
+CREATE INDEX bothends_redrive_jobs_next_at on bothends_redrive_jobs (next_at) where next_at is not null;
+CREATE INDEX bothends_kept_at on bothends_kept (source, at);
+CREATE INDEX bothends_kept_manifest on bothends_kept (source, topic, manifest) where manifest > 0;
+CREATE INDEX bothends_kept_unlisted on bothends_kept (id) where manifest is null;
+CREATE INDEX bothends_manifests_consumer on bothends_manifests (consumer, missing, id);
+CREATE INDEX bothends_dropped_at on bothends_dropped (consumer, at);
+CREATE INDEX bothends_effects_in_progress on bothends_effects (worker) where state = 'in_progress';
+CREATE INDEX bothends_blocked_keys_leased on bothends_blocked_keys (worker) where lease_until is not null;
+CREATE INDEX bothends_tasks_check_at on bothends_tasks (check_at);
+CREATE INDEX bothends_tasks_unique on bothends_tasks (unique_key, due) where unique_key is not null;
+CREATE INDEX bothends_timers_due on bothends_timers (due_at);
+CREATE INDEX bothends_timers_key on bothends_timers (key, due_at) where key is not null;
+CREATE INDEX bothends_timers_failed on bothends_timers (source) where error is not null;
+CREATE INDEX bothends_blocked_keys_lines on bothends_blocked_keys (consumer, line, turn)
+    where state = 'waiting' and line is not null;
+CREATE INDEX bothends_blocked_keys_failing on bothends_blocked_keys (consumer) where state <> 'waiting';
+CREATE INDEX bothends_parked_waiting on bothends_parked (consumer) where reason = 'waiting';
+CREATE INDEX bothends_parked_failing on bothends_parked (consumer) where reason <> 'waiting';
+CREATE INDEX bothends_runs_with_slots on bothends_runs (id) where slots is not null;
+CREATE INDEX bothends_sagas_id on bothends_sagas (id);
+CREATE INDEX bothends_sagas_open on bothends_sagas (consumer, key) where closed is null;
+CREATE INDEX bothends_sagas_fire on bothends_sagas (consumer, fire_at) where fire_at is not null;
+CREATE INDEX bothends_sagas_alarm on bothends_sagas (consumer, alarm_at) where alarm_at is not null;
+CREATE INDEX bothends_sagas_closed on bothends_sagas (consumer, closed) where closed is not null;
+DELETE FROM "sqlite_sequence";
+INSERT INTO "sqlite_sequence" VALUES('django_migrations',21);
+INSERT INTO "sqlite_sequence" VALUES('django_content_type',5);
+INSERT INTO "sqlite_sequence" VALUES('auth_permission',18);
+INSERT INTO "sqlite_sequence" VALUES('auth_group',1);
+INSERT INTO "sqlite_sequence" VALUES('auth_user',0);
+INSERT INTO "sqlite_sequence" VALUES('auth_group_permissions',2);
+INSERT INTO "sqlite_sequence" VALUES('bothends_consumers',2);
+INSERT INTO "sqlite_sequence" VALUES('bothends_relays',5);
+INSERT INTO "sqlite_sequence" VALUES('bothends_outbox',24);
+INSERT INTO "sqlite_sequence" VALUES('bothends_kept',7);
+INSERT INTO "sqlite_sequence" VALUES('bothends_relay_progress',9);
+INSERT INTO "sqlite_sequence" VALUES('bothends_runs',10);
+INSERT INTO "sqlite_sequence" VALUES('bothends_dead_letters',2);
+INSERT INTO "sqlite_sequence" VALUES('bothends_sources',2);
+INSERT INTO "sqlite_sequence" VALUES('bothends_manifests',4);
+COMMIT;
