@@ -47,7 +47,7 @@ else
 	$(PLAIN) $(PYTEST) --tier smoke
 endif
 
-test-changed: compiled ## the areas that your changes can affect [BASE=COMMIT; else the branch's upstream, or HEAD]
+test-changed: compiled ## the areas that your changes select in tests/runs/changes.toml [BASE=COMMIT; else the branch's upstream, or HEAD]
 	@$(RUNS) changed $(if $(BASE),--base $(BASE)) $(if $(SEED),--seed $(SEED))
 
 test-all: compiled ## every area, then other versions of servers and packages; goes on where it stopped [SEED=N]

@@ -28,6 +28,8 @@ jobs:
 
           with open("tests/runs/areas.toml", "rb") as file:
               areas = [*tomllib.load(file)["areas"], "alone"]
+          with open("releases.toml", "rb") as file:
+              areas += [f"release-{one['commit']}" for one in tomllib.load(file)["releases"][:-1]]
           with open(os.environ["GITHUB_OUTPUT"], "a") as output:
               print(f"targets={json.dumps(['test', *(f'test-{area}' for area in areas)])}", file=output)
 

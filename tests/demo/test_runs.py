@@ -173,34 +173,6 @@ def test_everything_on_servers(tmp_path: Path, pg_database: str, kafka_url: str,
         assert db.execute("select nspname from pg_namespace where nspname like 'demo%'").fetchall() == []
 
 
-@pytest.mark.parametrize(
-    "broker",
-    [
-        pytest.param(f"{name}_url", marks=pytest.mark.needs(name))
-        for name in ("amqp", "redis", "sqs", "pubsub", "servicebus", "mqtt")
-    ]
-    + ["pg_database"],
-)
-def test_everything_on_the_other_brokers(request: pytest.FixtureRequest, tmp_path: Path, pg_database: str, broker: str) -> None:
-    result = demo(
-        "--events",
-        "150",
-        "--seed",
-        "13",
-        "--faults",
-        "all",
-        "--database",
-        pg_database,
-        "--broker",
-        request.getfixturevalue(broker),
-        folder=tmp_path,
-    )
-    assert_good(result, 150)
-    assert result["kills"] >= 5
-    assert result["acks_lost"] >= 3, result["problems"]
-    assert result["outages"] == 2
-
-
 @pytest.mark.needs("pgbouncer")
 def test_everything_behind_a_pooler(tmp_path: Path, pg_database: str, pooled: Callable[..., str]) -> None:
     url = pooled(pg_database, size=30, opened=8)

@@ -1,42 +1,34 @@
-"""tests/runs: which files an area depends on, and which results stand."""
+"""tests/runs: which areas a change selects, and which results stand."""
 
+import re
 import signal
 import subprocess
 import sys
-from functools import partial
 from pathlib import Path
 
 import pytest
 
-from tests.runs.areas import Selection, areas_of, homeless, too_large
-from tests.runs.dependencies import Tree
+from tests.planted.listed import faults
+from tests.runs import areas, changes
+from tests.runs.areas import Selection, area_of, areas_of, cost_of, homeless, split_by_release, too_large
+from tests.runs.changes import git, rows_of, selected_by
 from tests.runs.ledger import Ledger
 from tests.runs.renewal import renewed
 from tests.runs.steps import Step
+from tests.suite import costs
 from tests.suite.costs import Cost
 
 ROOT = Path(__file__).parents[2]
 TABLE = {
-    "order_only": ["tests/suite/costs.txt"],
-    "parts": {"src/leaf": "leaf", "docs": ""},
-    "reads": {"tests/c/test_all.py": ["docs"]},
+    "groups": {"core": ["a", "b"]},
+    "rows": {"src/engine": ["core"], "src/engine/leaf": ["c"], "docs": ["a"], "tests/b/helper.py": ["a"]},
 }
 FILES = {
     ".gitignore": "build\nran",
-    "src/engine.py": "",
-    "src/leaf/x.py": "",
+    "src/engine/x.py": "",
     "docs/guide.md": "",
-    "docs/other.md": "",
-    "tests/conftest.py": "from tests.waiting import until",
-    "tests/waiting.py": "",
-    "tests/suite/costs.txt": "",
-    "tests/a/test_a.py": 'from tests.b import (\n    helper,\n)\nPAGE = "docs/guide.md"',
-    "tests/a/data/input.json": "",
     "tests/b/conftest.py": "",
-    "tests/b/helper.py": 'SCRIPT = Path(__file__).with_name("script.py")',
-    "tests/b/script.py": "import leaf",
-    "tests/b/test_b.py": "",
-    "tests/c/test_all.py": 'PROGRAMS = Path(__file__).parents[1] / "a"',
+    "tests/b/helper.py": "",
 }
 AREAS = areas_of({name: [name] for name in "abc"})
 # A step notes its name and seed, and does what its file in the folder of its tests says.
@@ -51,7 +43,10 @@ for deed in pathlib.Path().glob(f"tests/{name}/deed"):
     exec(deed.read_text())
 say("passed two")
 """
-STEPS = [Step(name, "area", (sys.executable, "-Sc", STEP, name), area) for name, area in AREAS.items()]
+STEPS = [
+    Step(name, "area", (sys.executable, "-Sc", STEP, name), lambda path, name=name: name in selected_by([path], TABLE, AREAS))
+    for name in AREAS
+]
 
 
 @pytest.fixture
@@ -64,7 +59,7 @@ def root(tmp_path):
 
 
 def resumed(root, seed=None):
-    ledger = Ledger(root, partial(Tree, root, TABLE), seed)
+    ledger = Ledger(root, seed)
     with ledger.open():
         if passed := ledger.resume("all", STEPS):
             ledger.close()
@@ -84,27 +79,79 @@ def ran(root):
 
 
 @pytest.mark.parametrize(
-    ("path", "affected"),
+    ("path", "selected"),
     [
-        ("src/engine.py", "abc"),
-        ("a-file-that-nobody-lists", "abc"),
-        ("tests/waiting.py", "abc"),
-        ("tests/suite/costs.txt", ""),
-        ("src/leaf/x.py", "ab"),
-        ("src/leaf/deleted.py", "ab"),
-        ("docs/guide.md", "ac"),
-        ("docs/other.md", "c"),
+        ("src/engine/x.py", "ab"),
+        ("src/engine/leaf/x.py", "abc"),
+        ("src/engineer.py", ""),
         ("tests/a/test_a.py", "a"),
-        ("tests/a/data/input.json", "ac"),
+        ("tests/a/data/input.json", "a"),
         ("tests/b/conftest.py", "b"),
         ("tests/b/helper.py", "ab"),
-        ("tests/b/script.py", "ab"),
-        ("tests/b/test_deleted.py", "b"),
     ],
 )
-def test_a_file_affects_the_areas_that_depend_on_it(root, path, affected):
-    tree = Tree(root, TABLE, gone=[path])
-    assert "".join(name for name, area in AREAS.items() if path in tree.needed_by(area)) == affected
+def test_a_file_selects_the_areas_of_its_rows_and_of_its_folder(path, selected):
+    assert selected_by([path], TABLE, AREAS) == {*selected}
+
+
+def test_a_helper_selects_each_area_of_its_folder_and_a_file_of_tests_only_its_own():
+    split = areas_of({"most": ["a"], "slow": ["a/test_slow.py"]})
+    selected = [selected_by([f"tests/a/{name}.py"], TABLE, split) for name in ("helper", "test_slow", "test_quick")]
+    assert selected == [{"most", "slow"}, {"slow"}, {"most"}]
+
+
+def test_every_source_folder_and_every_other_file_has_a_row():
+    files, rows = git(ROOT, "ls-files", "--cached"), changes.TABLE["rows"]
+    folders = {found[0] for path in files if (found := re.match(r"src/bothends/((features|brokers)/)?\w+(?=/)", path))}
+    assert len(folders) > 30
+    assert folders - rows.keys() - {"src/bothends/features"} == set()
+    assert [path for path in files if path.startswith("src/") and rows_of(path) == ["src"]] == []
+    assert [path for path in files if not (rows_of(path) or selected_by([path]))] == []
+
+
+def test_each_row_names_a_path_and_areas_that_exist():
+    rows = changes.TABLE["rows"]
+    assert [place for place in rows if not (ROOT / place).exists()] == []
+    assert selected_by(rows) - areas.AREAS.keys() == set()
+
+
+def test_the_patch_of_each_planted_fault_selects_its_test():
+    missed = {
+        fault.name: area
+        for fault in faults()
+        if (area := area_of(costs.case_of(fault.test)))
+        not in selected_by(re.findall(r"(?m)^\+\+\+ b/(.*)", fault.patch.read_text()))
+    }
+    assert missed == {}
+
+
+def test_a_change_selects_a_small_share_of_the_recorded_costs():
+    recorded = costs.read(ROOT / costs.RECORD)
+    seconds = {name: cost_of(name, recorded).processor_s for name in areas.AREAS}
+    assert sum(seconds.values()) == pytest.approx(costs.total(recorded.values()).processor_s), "each case has one area"
+    for place, share in {"admin/health.py": 0.2, "brokers/sqs": 0.2, "celery": 0.2, "web": 0.2, "engine/worker": 0.5}.items():
+        selected = selected_by(git(ROOT, "ls-files", f"src/bothends/{place}"))
+        assert 0 < sum(map(seconds.get, selected)) <= share * sum(seconds.values()), place
+
+
+def test_no_change_of_the_product_selects_the_slowest_areas():
+    rare = {"bench", "mutants", "marketplace", "demo-brokers", "check-blind"}
+    rare |= {name for name, area in areas.AREAS.items() if area.only_release}
+    assert selected_by(git(ROOT, "ls-files", "src")) == areas.AREAS.keys() - rare
+
+
+def test_the_cases_of_each_earlier_release_have_their_own_area():
+    split = split_by_release(AREAS, ["a", "b"], ["0a1", "0b2"])
+    cases = [
+        "a/test_a.py::x[0a1]",
+        "b/test_b.py::x[sqlite-0b2]",
+        "a/test_a.py::x[0c3]",
+        "a/test_a.py::y",
+        "c/test_c.py::x[0a1]",
+    ]
+    assert [area_of(case, split) for case in cases] == ["release-0a1", "release-0b2", "a", "a", "c"]
+    assert split["a"].arguments() == ["tests/a", "-k", "not 0a1 and not 0b2"]
+    assert split["release-0a1"].arguments() == ["tests/a", "tests/b", "-k", "0a1"]
 
 
 def test_only_what_has_changed_runs_again(root, capsys):
@@ -113,6 +160,8 @@ def test_only_what_has_changed_runs_again(root, capsys):
     (root / "tests/b/helper.py").write_text("# changed")
     assert (resumed(root), ran(root)[0]) == (True, "ab")
     assert capsys.readouterr().out.splitlines()[-1].startswith("all: passed, 6 cases (SEED=")
+    (root / "docs/guide.md").unlink()
+    assert (resumed(root), ran(root)[0]) == (True, "a")
     assert (resumed(root, seed=2**20), ran(root)) == (True, ("abc", {f"--seed={2**20}"}))
 
 
@@ -150,7 +199,7 @@ def test_a_red_area_is_not_tried_again_until_something_changes(root, deed, capsy
 def test_a_pass_does_not_replace_a_failure_of_the_same_tree(root):
     (root / "tests/b/deed").write_text("os.path.exists('build/red') or (open('build/red', 'w'), say('red two'), sys.exit(1))")
     assert not resumed(root)
-    assert Ledger(root, partial(Tree, root, TABLE)).run(STEPS[1]).passed
+    assert Ledger(root).run(STEPS[1]).passed
     assert not resumed(root)
 
 
@@ -192,7 +241,7 @@ def test_what_was_not_tested_is_said_and_the_next_run_tries_it(root, capsys):
 
 
 def test_a_second_run_in_the_checkout_is_refused(root):
-    with Ledger(root, partial(Tree, root, TABLE)).open(), pytest.raises(SystemExit, match="another run"):
+    with Ledger(root).open(), pytest.raises(SystemExit, match="another run"):
         resumed(root)
 
 

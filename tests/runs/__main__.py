@@ -1,7 +1,7 @@
 """Runs areas of the suite. The Makefile calls it.
 
 all [--seed N]                 every step that has no result for this tree
-changed [--base COMMIT]        the static checks, and the areas that the difference to that commit can affect
+changed [--base COMMIT]        the static checks, and the areas that the difference to that commit selects in changes.toml
 area NAME [--seed N]           one area, whatever its last result
 costs [OPTIONS FOR PYTEST]     renew the record of costs
 check                          fail if a file of tests has no area, or an area passes its budget
@@ -12,11 +12,10 @@ import argparse
 import subprocess
 import sys
 from collections.abc import Sequence
-from functools import partial
 
 from tests.runs import renewal, steps
-from tests.runs.areas import AREAS, TABLE, cost_of, homeless, too_large
-from tests.runs.dependencies import Tree, git
+from tests.runs.areas import AREAS, cost_of, homeless, too_large
+from tests.runs.changes import git, rows_of, selected_by
 from tests.runs.ledger import Ledger
 from tests.runs.steps import ROOT, STATIC
 from tests.suite import costs
@@ -35,10 +34,13 @@ def _changed(ledger: Ledger, base: str) -> bool:
         *git(ROOT, "diff", "--name-only", "--no-renames", base),
         *git(ROOT, "ls-files", "--others", "--exclude-standard"),
     }
-    tree = Tree(ROOT, TABLE, gone=changed)
-    affected = [step for step in steps.areas() if step.needs(tree) & changed]
+    for path in sorted(changed):
+        if not (rows_of(path) or selected_by([path])):
+            print(f"test-changed: {path} selects no area; give it a row in tests/runs/changes.toml")
+    selected = selected_by(changed)
+    affected = [step for step in steps.areas() if step.name in selected]
     names = ", ".join(step.name for step in affected) or "no area, so no test runs; BASE=COMMIT compares with another"
-    print(f"test-changed: {len(changed)} files differ from {base[:8]}, and can affect {names}")
+    print(f"test-changed: {len(changed)} files differ from {base[:8]}, and select {names}")
     return ledger.resume("test-changed", [STATIC, *affected])
 
 
@@ -61,13 +63,13 @@ def _list() -> bool:
     for name, area in AREAS.items():
         processor_s, elapsed_s = cost_of(name, recorded)
         places = " ".join(one.removeprefix("tests/") for one in area.tests)
-        print(f"make test-{name:<14} processor {processor_s:4.0f} s, elapsed in all lanes {elapsed_s:4.0f} s: {places}")
+        print(f"make test-{name:<16} processor {processor_s:4.0f} s, elapsed in all lanes {elapsed_s:4.0f} s: {places}")
     return True
 
 
 def main(arguments: Sequence[str]) -> bool:
     if arguments[:1] == ["costs"]:
-        with Ledger(ROOT, partial(Tree, ROOT, TABLE)).open():
+        with Ledger(ROOT).open():
             return renewal.renew(arguments[1:])
     parser = argparse.ArgumentParser("make test-AREA", description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("act", choices=["all", "changed", "area", "check", "list"])
@@ -79,13 +81,13 @@ def main(arguments: Sequence[str]) -> bool:
         return _check() if asked.act == "check" else _list()
     if not (ROOT / ".git").exists():
         sys.exit("areas need a clone, to know which files count; without one run `make test ARGS=tests/FOLDER`")
-    ledger = Ledger(ROOT, partial(Tree, ROOT, TABLE), asked.seed)
+    ledger = Ledger(ROOT, asked.seed)
     with ledger.open():
         if asked.act == "area":
             return _area(ledger, asked.name)
         if asked.act == "changed":
             return _changed(ledger, _base(asked.base))
-        if passed := ledger.resume("test-all", [STATIC, *steps.areas(), *steps.legs()]):
+        if passed := ledger.resume("test-all", [STATIC, *steps.areas(all_source=True), *steps.legs()]):
             ledger.close()
         return passed
 

@@ -1,8 +1,8 @@
-"""Runs steps, and keeps each one's result with the hash of what it depends on.
+"""Runs steps, and stores each one's result, so that an interrupted run resumes.
 
-A result stands until that hash changes. So does a red test, however its run has ended: to run it again unchanged would hide a
-race. Since any change gives it a second try, each report names the earlier red tests until all has passed. A pass with untested
-parts is not kept.
+A pass stands until a file that the step depends on is saved, added or removed. A red test stands, however its run has ended, until
+any file changes: to run it again unchanged would hide a race. Since any change gives it a second try, each report names the
+earlier red tests until all has passed. A pass with untested parts is not stored.
 """
 
 import fcntl
@@ -19,7 +19,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import TypeVar
 
-from tests.runs.dependencies import Tree
+from tests.runs.changes import git
 from tests.runs.steps import Step
 from tests.suite import outcomes, stopwatch
 
@@ -30,7 +30,9 @@ _SHOW_EVERY_S = 0.2
 
 @dataclass(frozen=True)
 class Result:
-    digest: str
+    step: str
+    saved_at: dict[str, int]
+    """When each file of the checkout had last been saved, as the step began."""
     seed: int
     passed: bool = False
     cases: int = 0
@@ -52,11 +54,16 @@ def _read(path: Path, parse: Callable[[str], T]) -> T | None:
         sys.exit(f"{path} is damaged, or from another version of the suite; delete it")
 
 
-class Ledger:
-    """``tree`` reads the checkout anew. With ``seed``, only the results of that seed count for an area."""
+def _saved_at(root: Path) -> dict[str, int]:
+    listed = git(root, "ls-files", "--cached", "--others", "--exclude-standard")
+    return {path: (root / path).stat().st_mtime_ns for path in listed if (root / path).exists()}
 
-    def __init__(self, root: Path, tree: Callable[[], Tree], seed: int | None = None) -> None:
-        self._root, self._folder, self._tree, self._asked = root, root / FOLDER, tree, seed
+
+class Ledger:
+    """With ``seed``, only the results of that seed count for an area."""
+
+    def __init__(self, root: Path, seed: int | None = None) -> None:
+        self._root, self._folder, self._asked = root, root / FOLDER, seed
         self._folder.mkdir(parents=True, exist_ok=True)
         self._kept_seed, self._were_red = self._folder / "seed", self._folder / "were-red"
         kept = _read(self._kept_seed, int) if seed is None else seed
@@ -81,23 +88,25 @@ class Ledger:
         self._kept_seed.unlink()
         self._were_red.unlink(missing_ok=True)
 
-    def result(self, step: Step, tree: Tree) -> Result | None:
-        """Returns what stands for this tree."""
+    def result(self, step: Step) -> Result | None:
+        """Returns what stands for the checkout as it is now."""
         path = self._folder / f"{step.name}.json"
         found = self._partial.get(step.name) or _read(path, lambda text: Result(**json.loads(text)))
-        if found is None or found.digest != step.digest(tree):
+        if found is None or found.step != step.described():
             return None
+        changed = {file for file, _ in found.saved_at.items() ^ _saved_at(self._root).items()}
         if not found.passed:
             red = outcomes.read(path.with_suffix(".outcomes"), "red")
-            return replace(found, red=red) if red else None
+            return replace(found, red=red) if red and not changed else None
+        if any(map(step.depends_on, changed)):
+            return None
         return None if step.kind == "area" and self._asked not in (None, found.seed) else found
 
     def run(self, step: Step) -> Result:
         """A failure without a red test, as of a server that does not install, is no result. Nor is a second try."""
-        tree, started = self._tree(), time.monotonic()
-        before, written_at = self.result(step, tree), tree.written_at(step.needs(tree))
+        before, started = self.result(step), time.monotonic()
         name = f"{step.name}-again" if before and not before.passed else step.name
-        path, begun = self._folder / f"{name}.json", Result(step.digest(tree), self.seed)
+        path, begun = self._folder / f"{name}.json", Result(step.described(), _saved_at(self._root), self.seed)
         self._clear(path)
         write_at_once(path, json.dumps(asdict(begun)))
         status = self._execute(step, path)
@@ -107,10 +116,8 @@ class Ledger:
         untested += re.findall(r"(?m)^versions: (\S+): NOT TESTED", path.with_suffix(".log").read_text(errors="replace"))
         seconds = round(time.monotonic() - started)
         result = replace(begun, passed=not (status or red), cases=len(passed), seconds=seconds, red=red, untested=untested)
-        after = self._tree()
-        if after.written_at(step.needs(after)) != written_at:
-            if not red:
-                path.unlink()
+        if red:  # a file that was saved during the run is no fix, so it must not earn a second try
+            write_at_once(path, json.dumps(asdict(replace(result, saved_at=_saved_at(self._root)))))
         elif result.passed and not untested:
             write_at_once(path, json.dumps(asdict(result)))
         elif result.passed and name == step.name:
@@ -151,15 +158,14 @@ class Ledger:
         write_at_once(self._kept_seed, str(self.seed))
         print(f"{title}: SEED={self.seed}", flush=True)
         for number, step in enumerate(steps, 1):
-            known = self.result(step, self._tree())
+            known = self.result(step)
             print(f"{title}: {number} of {len(steps)}, {step.name}: {self._said(step, known) if known else 'runs'}", flush=True)
             if not known:
                 self.run(step)
         return self.report(title, steps)
 
     def report(self, title: str, steps: Sequence[Step]) -> bool:
-        tree = self._tree()
-        results = [(step, self.result(step, tree)) for step in steps]
+        results = [(step, self.result(step)) for step in steps]
         for step, result in results:
             print(f"  {step.name:<20} {self._said(step, result)}")
         for earlier in outcomes.read(self._were_red, "red"):

@@ -1,16 +1,17 @@
 """The steps of ``make test-all``: the static checks, each area, and each leg of ``scripts/versions``."""
 
-import hashlib
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import date
+from functools import partial
 from pathlib import Path
 from typing import Literal
 
-from tests.runs.areas import ALONE, AREAS, Selection, lanes_of
-from tests.runs.dependencies import Tree
+from tests.runs.areas import ALONE, AREAS, lanes_of, within
+from tests.runs.changes import selected_by
+from tests.suite import costs
 
 ROOT = Path(__file__).parents[2]
 PYTEST = (sys.executable, "-m", "pytest", "-q", "--start-services")
@@ -23,16 +24,13 @@ class Step:
     name: str
     kind: Literal["static", "area", "leg"]
     command: Sequence[str]
-    selection: Selection | None = None
-    """Without it the step depends on every file."""
+    depends_on: Callable[[str], bool] = lambda path: True
+    """Says whether the step must run again after a change to this file."""
 
-    def needs(self, tree: Tree) -> set[str]:
-        return tree.needed_by(self.selection) if self.selection else {*tree.files}
-
-    def digest(self, tree: Tree) -> str:
-        """Returns a hash of all that the step depends on."""
+    def described(self) -> str:
+        """Returns what decides the step's result, apart from files."""
         day = date.today() if self.name == "versions-newest" else None  # it installs the packages of that day
-        return hashlib.sha256(repr((sys.version, day, self.command, tree.digest(self.needs(tree)))).encode()).hexdigest()
+        return repr((sys.version, day, self.command))
 
 
 STATIC = Step("static", "static", ("make", "check"))
@@ -42,13 +40,22 @@ def _options(name: str) -> Sequence[str]:
     return ONE_AT_A_TIME if name == ALONE else (*SIDE_BY_SIDE, f"--maxprocesses={lanes_of(name)}")
 
 
-def areas() -> list[Step]:
-    return [Step(name, "area", (*PYTEST, *_options(name), *area.arguments()), area) for name, area in AREAS.items()]
+def _affects(name: str, path: str, *, all_source: bool) -> bool:
+    return (all_source and (within(path, "src") or path == "requirements.lock")) or name in selected_by([path])
+
+
+def areas(*, all_source: bool = False) -> list[Step]:
+    """An area depends on the files that select it. For a release, ``all_source`` adds the whole product and its packages."""
+    return [
+        Step(name, "area", (*PYTEST, *_options(name), *area.arguments()), partial(_affects, name, all_source=all_source))
+        for name, area in AREAS.items()
+    ]
+
+
+def _affects_a_leg(path: str) -> bool:
+    return not path.endswith(".md") and path != costs.RECORD.as_posix()
 
 
 def legs() -> list[Step]:
-    listed = subprocess.check_output([ROOT / "scripts/versions", "--paths"], text=True)
-    return [
-        Step(f"versions-{leg}", "leg", ("scripts/versions", leg, "--"), Selection(paths))
-        for leg, *paths in map(str.split, listed.splitlines())
-    ]
+    names = subprocess.check_output([ROOT / "scripts/versions", "--list"], text=True).split()
+    return [Step(f"versions-{leg}", "leg", ("scripts/versions", leg, "--"), _affects_a_leg) for leg in names]

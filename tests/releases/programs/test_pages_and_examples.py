@@ -1,7 +1,8 @@
 """The README, the guides and the examples of each release run against today's code.
 
 A page is followed as today's pages are, and must print what it shows, apart from the rewordings in ``reworded.toml``. Pages
-that are the same after rewording run once, under the oldest release. A page that equals today's is left to ``tests/docs``.
+that are the same after rewording run once, under the latest release if it has them, and else under the oldest. A page
+that equals today's is left to ``tests/docs``.
 """
 
 import ast
@@ -88,7 +89,7 @@ def content(page):
 
 def distinct_pages():
     seen = {content(page) for page in pages_of(ROOT).values()}
-    for release in RELEASES:
+    for release in (RELEASES[-1], *RELEASES[:-1]):
         for name in pages_of(release.tree()):
             if (found := content(reworded(release, name))) not in seen:
                 seen.add(found)
