@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.planted.listed import faults
-from tests.runs import areas, changes
+from tests.runs import areas, changes, steps
 from tests.runs.areas import Selection, area_of, areas_of, cost_of, homeless, split_by_release, too_large
 from tests.runs.changes import git, rows_of, selected_by
 from tests.runs.ledger import Ledger
@@ -163,6 +163,11 @@ def test_only_what_has_changed_runs_again(root, capsys):
     (root / "docs/guide.md").unlink()
     assert (resumed(root), ran(root)[0]) == (True, "a")
     assert (resumed(root, seed=2**20), ran(root)) == (True, ("abc", {f"--seed={2**20}"}))
+
+
+def test_a_result_for_a_release_depends_on_every_file_but_the_record_of_costs():
+    files = ["tests/demo/test_runs.py", "docs/benchmarks.md", "scripts/services", "tests/suite/costs.txt"]
+    assert {tuple(map(step.depends_on, files)) for step in steps.areas()} == {(True, True, True, False)}
 
 
 def test_a_killed_run_goes_on_with_its_seed(root):

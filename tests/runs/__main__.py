@@ -12,6 +12,7 @@ import argparse
 import subprocess
 import sys
 from collections.abc import Sequence
+from dataclasses import replace
 
 from tests.runs import renewal, steps
 from tests.runs.areas import AREAS, cost_of, homeless, too_large
@@ -38,7 +39,11 @@ def _changed(ledger: Ledger, base: str) -> bool:
         if not (rows_of(path) or selected_by([path])):
             print(f"test-changed: {path} selects no area; give it a row in tests/runs/changes.toml")
     selected = selected_by(changed)
-    affected = [step for step in steps.areas() if step.name in selected]
+    affected = [
+        replace(step, depends_on=lambda path, name=step.name: name in selected_by([path]))
+        for step in steps.areas()
+        if step.name in selected
+    ]
     names = ", ".join(step.name for step in affected) or "no area, so no test runs; BASE=COMMIT compares with another"
     print(f"test-changed: {len(changed)} files differ from {base[:8]}, and select {names}")
     return ledger.resume("test-changed", [STATIC, *affected])
@@ -87,7 +92,7 @@ def main(arguments: Sequence[str]) -> bool:
             return _area(ledger, asked.name)
         if asked.act == "changed":
             return _changed(ledger, _base(asked.base))
-        if passed := ledger.resume("test-all", [STATIC, *steps.areas(all_source=True), *steps.legs()]):
+        if passed := ledger.resume("test-all", [STATIC, *steps.areas(), *steps.legs()]):
             ledger.close()
         return passed
 

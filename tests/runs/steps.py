@@ -5,12 +5,10 @@ import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import date
-from functools import partial
 from pathlib import Path
 from typing import Literal
 
-from tests.runs.areas import ALONE, AREAS, lanes_of, within
-from tests.runs.changes import selected_by
+from tests.runs.areas import ALONE, AREAS, lanes_of
 from tests.suite import costs
 
 ROOT = Path(__file__).parents[2]
@@ -24,8 +22,8 @@ class Step:
     name: str
     kind: Literal["static", "area", "leg"]
     command: Sequence[str]
-    depends_on: Callable[[str], bool] = lambda path: True
-    """Says whether the step must run again after a change to this file."""
+    depends_on: Callable[[str], bool] = lambda path: path != costs.RECORD.as_posix()
+    """Says whether the step must run again after a change to this file. The record of costs only orders the tests."""
 
     def described(self) -> str:
         """Returns what decides the step's result, apart from files."""
@@ -33,29 +31,17 @@ class Step:
         return repr((sys.version, day, self.command))
 
 
-STATIC = Step("static", "static", ("make", "check"))
+STATIC = Step("static", "static", ("make", "check"), depends_on=lambda path: True)
 
 
 def _options(name: str) -> Sequence[str]:
     return ONE_AT_A_TIME if name == ALONE else (*SIDE_BY_SIDE, f"--maxprocesses={lanes_of(name)}")
 
 
-def _affects(name: str, path: str, *, all_source: bool) -> bool:
-    return (all_source and (within(path, "src") or path == "requirements.lock")) or name in selected_by([path])
-
-
-def areas(*, all_source: bool = False) -> list[Step]:
-    """An area depends on the files that select it. For a release, ``all_source`` adds the whole product and its packages."""
-    return [
-        Step(name, "area", (*PYTEST, *_options(name), *area.arguments()), partial(_affects, name, all_source=all_source))
-        for name, area in AREAS.items()
-    ]
-
-
-def _affects_a_leg(path: str) -> bool:
-    return not path.endswith(".md") and path != costs.RECORD.as_posix()
+def areas() -> list[Step]:
+    return [Step(name, "area", (*PYTEST, *_options(name), *area.arguments())) for name, area in AREAS.items()]
 
 
 def legs() -> list[Step]:
     names = subprocess.check_output([ROOT / "scripts/versions", "--list"], text=True).split()
-    return [Step(f"versions-{leg}", "leg", ("scripts/versions", leg, "--"), _affects_a_leg) for leg in names]
+    return [Step(f"versions-{leg}", "leg", ("scripts/versions", leg, "--")) for leg in names]
