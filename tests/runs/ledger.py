@@ -1,8 +1,8 @@
 """Runs steps, and stores each one's result, so that an interrupted run resumes.
 
-A pass stands until a file that the step depends on is saved, added or removed. A red test stands, however its run has ended, until
-any file changes: to run it again unchanged would hide a race. Since any change gives it a second try, each report names the
-earlier red tests until all has passed. A pass with untested parts is not stored.
+A pass stands until a file that the step depends on is saved, added or removed. A red test stands, however its run has ended,
+until any file changes: to run it again unchanged would hide a race. Since any change gives it a second try, each report names
+the earlier red tests until all has passed. A pass with untested parts is not stored.
 """
 
 import fcntl
