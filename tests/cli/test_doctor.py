@@ -152,7 +152,8 @@ def test_warnings_fail_only_a_strict_run_and_can_be_accepted(bothends: Cli, proj
         ("timeout_s=60, ", True, 20, ["stop-timeout"]),
         ("timeout_s=60, ", True, 60, []),
         ("timeout_s=60, ", False, 20, []),
-        ("", True, 20, []),
+        ("", True, 20, ["stop-timeout"]),
+        ("", True, 30, []),
     ],
 )
 def test_a_call_that_may_outlast_a_stop(

@@ -9,6 +9,7 @@ from bothends.base.codecs import erased
 from bothends.base.codecs.requests import FAILED, REPLY_TO, EncodedReply, FailureReply
 from bothends.core.begun import failed_runs
 from bothends.core.display import as_text, shown
+from bothends.core.open_calls import needs_decision
 from bothends.engine.repairs.dead_letters import DeadLetterFilter, hex_of, letter_of, no_such_letter, selection_of, split_mark
 from bothends.message import Record
 from bothends.service.requests.reply_rows import is_over
@@ -78,6 +79,7 @@ def show(admin: AdminSteps, letter_id: int) -> Steps[dict[str, Any]]:
         "edited_hash": hex_of(edited),
         "audit": audited,
         "effects": effects,
+        "needs_decision": needs_decision(letter.reason, letter.error),
     }
 
 

@@ -4,7 +4,6 @@ import math
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from inspect import signature
 
 from bothends.admin import queues
 from bothends.admin.console import AdminDatabase, AdminSession
@@ -197,9 +196,8 @@ def _manifest_queue_risks(console: AdminSession, consumer: Consumer) -> Iterator
 
 
 def _stop_timeout_risks(consumer: Consumer, stop_timeout_s: float) -> Iterator[ConfigurationRisk]:
-    """Yields a warning if a handler or task with external effects may run longer than ``stop_timeout_s``. Default timeouts are
-    ignored, since they say nothing about how long a handler takes."""
-    default_s = signature(Service.consumer if consumer.schedule is None else Service.job).parameters["timeout_s"].default
+    """Yields a warning if a handler or task with external effects may run longer than ``stop_timeout_s``. A task's default timeout
+    is ignored, since an interrupted task only runs again."""
     has_effects = any(handler.effects for handler in consumer.handlers.values())
     tasks = [variant for handler in consumer.handlers.values() for variant in handler.variants]
     longest_s = max((task.timeout_s or 0.0 for task in tasks if task.effects and task.timeout_s != TASK_TIMEOUT_S), default=0.0)
@@ -211,7 +209,7 @@ def _stop_timeout_risks(consumer: Consumer, stop_timeout_s: float) -> Iterator[C
             "so each deployment can interrupt the task and run it again",
             f"set stop_timeout_s to {longest_s:g} and let your process manager wait 10 s longer, or lower timeout_s",
         )
-    if has_effects and consumer.timeout_s != default_s and consumer.timeout_s > stop_timeout_s:
+    if has_effects and consumer.timeout_s > stop_timeout_s:
         yield ConfigurationRisk(
             "warning",
             "stop-timeout",

@@ -2,14 +2,17 @@
 
 from typing import Any, NamedTuple
 
+from bothends.admin import open_calls
 from bothends.admin.console import AdminSession
 from bothends.admin.dead_letters import record_of
-from bothends.base.codecs.requests import REPLY_TO, EncodedReply, failure
+from bothends.base.codecs.requests import REPLY_TO, EncodedReply, dead_letter_failure, failure
 from bothends.base.config.resolving import need_source
 from bothends.core.content_hash import content_hash
 from bothends.core.display import at_least, shown, with_capped
+from bothends.core.error_texts import describe_error
+from bothends.core.open_calls import OpenCall
 from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
-from bothends.engine.repairs.dead_letters import edit
+from bothends.engine.repairs.dead_letters import edit, letter_of
 from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.engine.repairs.redrive import redrive
 from bothends.message import Record
@@ -18,6 +21,7 @@ from bothends.service.requests.reply_rows import reply_row
 from bothends.stores.common.sequences import EntityVersionSteps, VersionedEntityKey
 from bothends.stores.contract import AdminSteps, OutboxSteps
 from bothends.stores.operations import dead_letter_rows, inbox_rows, key_rows
+from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.operations.inbox_rows import InboxKey
 from bothends.stores.operations.key_rows import ConsumerOrderingKey, FirstParkedMessage
 from bothends.stores.operations.queries import COUNT_MAX
@@ -27,6 +31,7 @@ from bothends.stores.rows import OrderingKey, queue_key
 from bothends.stores.steps import Steps
 
 _SKIPPED = failure("skipped", "an operator has skipped the request")
+_OUTCOME_UNKNOWN = dead_letter_failure("outcome_unknown", "")
 _STATES = {"retrying": "parked"}
 """Names of a key's states for ``--json``, where they differ from those in the table.
 
@@ -85,10 +90,15 @@ def _find(admin: AdminSteps, consumer: str, key: bytes, topic: str | None, *, lo
 def show(
     admin: AdminSteps, consumer: str, key: bytes, *, topic: str | None = None, limit: int = 100, lock: bool = False
 ) -> Steps[dict[str, Any]]:
-    """Returns one key: its first ``limit`` messages, how many are ``parked``, and the open dead letters that hold it."""
+    """Returns one key: its first ``limit`` messages, how many are ``parked``, the open dead letters that hold it, and the
+    ``open_calls`` of the message that ``skip`` would give up."""
     waiting_key = yield from _find(admin, consumer, key, topic, lock=lock)
     waiting = yield from key_rows.parked(admin, waiting_key.queue, limit)
     count = yield from key_rows.count_parked(admin, waiting_key.queue)
+    letter_id = next(iter(waiting_key.held_by), None)
+    first_ids = (
+        [row["id"] for row in waiting[:1]] if letter_id is None else [(yield from letter_of(admin, letter_id)).message_id]
+    )
     row = {
         "consumer": consumer,
         "topic": waiting_key.queue.topic,
@@ -97,6 +107,7 @@ def show(
         "waiting": waiting,
         "parked": count,
         "dead_letters": waiting_key.held_by,
+        "open_calls": (yield from open_calls.of_messages(admin, waiting_key.queue.consumer, first_ids)),
     }
     return with_capped(row)
 
@@ -156,12 +167,15 @@ def skip(
 
     If a dead letter already holds the key, the key is only unblocked. A first message that has not failed stays, so skipping
     twice skips only one message. If the message is a request, its caller gets a failure reply, as when a worker gives it up.
+    A message with an open ``ctx.once`` call gets the reason ``outcome_unknown`` instead.
     """
     waiting_key = yield from _find(admin, consumer, key, topic)
     moved: int | None = None
     output = ["the key is unblocked", later_versions(receiver and receiver.declared)]
     if waiting_key.held_by:
+        letter = yield from letter_of(admin, waiting_key.held_by[0])
         yield from dead_letter_rows.mark_skipped(admin, waiting_key.held_by)
+        output.append((yield from _keep_outcome_unknown(admin, letter)))
     else:
         head = yield from key_rows.lock_head(admin, waiting_key.queue)
         crashed = [] if head is None else (yield from crashed_with(admin, waiting_key.queue.consumer, head.source, head.id))
@@ -173,12 +187,26 @@ def skip(
             yield from key_rows.end_lease(admin, waiting_key.queue)
             yield from key_rows.void_markers(admin, crashed)  # Otherwise these crashes would count against a redrive.
             moved = yield from _give_up(admin, waiting_key.queue, head)
-            answered = yield from answer(admin, moved, receiver, _SKIPPED)
-            output = [f"its first message is now dead letter {moved}", answered, *output]
+            unknown = yield from _keep_outcome_unknown(admin, (yield from letter_of(admin, moved)))
+            answered = yield from answer(admin, moved, receiver, _OUTCOME_UNKNOWN if unknown else _SKIPPED)
+            output = [f"its first message is now dead letter {moved}", answered, *output, unknown]
     yield from key_rows.resume_key(admin, waiting_key.queue)
     detail = {"topic": waiting_key.queue.topic, "dead_letter": moved, "held_by": waiting_key.held_by}
     yield from audit(admin, actor, "keys skip", f"key {shown(key)} of {consumer}", detail)
     return "; ".join(filter(None, output))
+
+
+def _keep_outcome_unknown(admin: AdminSteps, letter: DeadLetter) -> Steps[str]:
+    """Gives a skipped dead letter the reason ``outcome_unknown`` if its message has an open call. Returns a sentence about that
+    call for the operator, or "" if there is none."""
+    calls = yield from inbox_rows.open_calls(admin, letter.consumer_id, [letter.message_id])
+    if (call := next((call for call in calls if call.source == letter.source), None)) is None:
+        return ""
+    error = describe_error(OpenCall(call.name, call.key, call.error).as_error("An operator has skipped the message"))
+    yield from dead_letter_rows.mark_outcome_unknown(
+        admin, letter.id, letter.error if letter.reason == "outcome_unknown" else error
+    )
+    return f"{open_calls.describe([call])[0]}, so dead letter {letter.id} has the reason outcome_unknown"
 
 
 def answer(admin: AdminSteps, letter: int, receiver: ConsumerReplyOutboxPair | None, reply: EncodedReply) -> Steps[str]:

@@ -90,7 +90,18 @@ class HandlerContextBackend(Protocol):
         result: type[Any],
         key: str | None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], Any],
+        repeat_within: timedelta | None,
     ) -> Any: ...
+
+
+def _check_repeat_within(name: str, if_unknown: object, repeat_within: object) -> None:
+    if repeat_within is not None and not (
+        if_unknown == "repeat" and isinstance(repeat_within, timedelta) and repeat_within > timedelta(0)
+    ):
+        raise EffectNotAllowed(
+            f"ctx.once({name!r}) got repeat_within={repeat_within!r}; no call was made: pass a positive timedelta, together "
+            'with if_unknown="repeat"'
+        )
 
 
 class _SessionDescriptor:
@@ -185,6 +196,7 @@ class Context(_MessageContextBase[D]):
         result: type[R],
         key: str | None = None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], R | NotDone] = "hold",
+        repeat_within: timedelta | None = None,
     ) -> R:
         """Calls an external system and stores the result, so that later attempts return that result instead of calling again.
 
@@ -197,12 +209,16 @@ class Context(_MessageContextBase[D]):
             if_unknown: What the next attempt does if the call's outcome is unknown after a crash. ``"hold"`` turns the message
                 into a dead letter, so that you can decide. ``"repeat"`` calls again with the same key. You can also pass a
                 function that queries the external system and returns the result or ``NOT_DONE``.
+            repeat_within: With ``"repeat"``, how long after the first call a repeat is safe, because the external system still
+                knows the idempotency key. After that time, an unknown outcome is treated as with ``"hold"``.
 
         Raises:
             EffectNotAllowed: If the handler lacks ``effects=True``, has already called ``begin``, or has already used ``name``
-                in this attempt.
+                in this attempt, or if ``repeat_within`` is not a positive ``timedelta`` or is given without ``"repeat"``.
         """
-        return self._scope.once(name, call, result=result, key=key, if_unknown=if_unknown)  # type: ignore[no-any-return]
+        _check_repeat_within(name, if_unknown, repeat_within)
+        value: R = self._scope.once(name, call, result=result, key=key, if_unknown=if_unknown, repeat_within=repeat_within)
+        return value
 
 
 class AsyncContext(_MessageContextBase[D]):
@@ -230,10 +246,14 @@ class AsyncContext(_MessageContextBase[D]):
         result: type[R],
         key: str | None = None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], Awaitable[R | NotDone]] = "hold",
+        repeat_within: timedelta | None = None,
     ) -> R:
         """Calls an external system at most once, with the parameters of ``Context.once``. ``call`` is awaited, and so is a
         function passed as ``if_unknown``."""
-        return await self._scope.once(name, call, result=result, key=key, if_unknown=if_unknown)  # type: ignore[no-any-return]
+        _check_repeat_within(name, if_unknown, repeat_within)
+        calling = self._scope.once(name, call, result=result, key=key, if_unknown=if_unknown, repeat_within=repeat_within)
+        value: R = await calling
+        return value
 
 
 class _BatchContextBase(_HandlerContextBase[D]):

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 import typer
 
 from bothends.admin import consumers as operations
-from bothends.admin import resets
+from bothends.admin import open_calls, resets
 from bothends.admin.console import actor, console
 from bothends.admin.consumers import of_worker
 from bothends.admin.keys import receiver_of
@@ -19,7 +19,7 @@ from bothends.admin.queues import has_foreign_positions, left_behind
 from bothends.admin.topics import forget_manifests
 from bothends.base.config.urls import mask
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
-from bothends.cli.output import as_json, ask, fields, progress, say, table
+from bothends.cli.output import as_json, ask, fields, note_open_calls, progress, say, table
 from bothends.core.display import amount, with_capped
 from bothends.engine.repairs.audit import consumer_row
 from bothends.engine.repairs.errors import OperatorCommandRefused
@@ -186,6 +186,7 @@ def forget_(
         stays = f"the group {group} stays at the broker, since it belongs to another database"
         if queued is None:
             report["stays"] = f"{stays}; if this database has replaced the other one, add --adopt"
+        note_open_calls([] if row is None else database.ask(open_calls.of_consumer(database.store.admin, row.id)))
         refusal = operations.unhandled_work(name, counts, owed) if counts and not unhandled else None
         if dry_run:
             report["refusal"] = refusal and hint(refusal)
@@ -269,6 +270,8 @@ def reset_(
                 f"; the group {row.group} belongs to another database: if this database is a copy, the reset also moves the "
                 "position of the original"
             )
+        if any(move.to > move.lag.position for move in moves):
+            note_open_calls(database.ask(open_calls.of_consumer(database.store.admin, row.id, only_unread=True)))
         if moves and not dry_run:
             ask(f"{name}: {summary}. Set the position?", yes)
             resets.reset(database, broker, row, moves, actor(by, reason), start)

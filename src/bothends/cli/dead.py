@@ -11,7 +11,7 @@ from typing import Annotated, Any
 
 import typer
 
-from bothends.admin import causes, outbox
+from bothends.admin import causes, open_calls, outbox
 from bothends.admin.console import AdminDatabase, AdminSession, actor, console
 from bothends.admin.dead_letters import LIST_MAX, letters, record_of, show
 from bothends.admin.diffs import diff
@@ -31,6 +31,7 @@ from bothends.cli.output import (
     echo,
     note,
     note_cut,
+    note_open_calls,
     say,
     table,
 )
@@ -511,6 +512,8 @@ def discard_(
         def counted(count: int) -> str:
             return amount(count, "dead event") if outbox_ else describe_dead_letters(count, names)
 
+        chosen = [] if outbox_ else database.ask_list(letters(admin, DeadLetterFilter(ids=ids), limit=len(ids)))
+        note_open_calls(calls := database.ask(open_calls.of_letters(admin, chosen)))
         ask(f"Discard {counted(len(ids))}?", yes)
 
         def all_or_none() -> Steps[int]:
@@ -524,7 +527,7 @@ def discard_(
             if later := later_versions(app_console.declared(name)):
                 note(copyable(f"{name}: if a message has a version, {later}", app_))
     if json:
-        as_json({"asked": len(ids), "discarded": done})
+        as_json({"asked": len(ids), "discarded": done, "open_calls": calls})
     else:
         summary = f"a relay will discard {counted(done)}" if outbox_ else f"{counted(done)} discarded"
         say(summary + (f", {len(ids) - done} already discarded" if done < len(ids) else ""))

@@ -137,7 +137,7 @@ def print_letter(
     _print_section(
         "External calls",
         [
-            f"{e['name']}: {e['state']}, key {e['key']}, {amount(e['runs'], 'attempt')}"
+            f"{e['name']}: {e['state']}, key {e['key']}, {amount(e['runs'], 'call')}"
             + (f": {e['error']}" if e["error"] else "")
             for e in letter["effects"]
         ],
@@ -154,9 +154,10 @@ def print_letter(
 
 def _print_next_steps(letter: Mapping[str, Any], options: str) -> None:
     """Prints the commands that can close an open dead letter, which depend on its reason."""
-    unknown = [e["name"] for e in letter["effects"] if e["state"] in ("unknown", "in_progress")]
-    if letter["state"] == "open" and letter["reason"] == "outcome_unknown" and unknown:
-        redrive = f"bothends dead redrive {letter['id']}{options} --effect {shlex.quote(unknown[0])}"
+    unknown = [e["name"] for e in letter["effects"] if e["open"]]
+    if letter["state"] == "open" and letter["reason"] != "conflict" and unknown:
+        plain = f"bothends dead redrive {letter['id']}{options}"
+        redrive = f"{plain} --effect {shlex.quote(unknown[0])}"
         _print_steps(
             [
                 f"Find out whether {unknown[0]} took effect, then run the matching command.",
@@ -164,6 +165,7 @@ def _print_next_steps(letter: Mapping[str, Any], options: str) -> None:
                 f"it did:              {redrive}=done:JSON",
                 "                     (JSON: what it returned; null for nothing)",
                 f"safe to repeat:      {redrive}=repeat",
+                *([] if letter["needs_decision"] else [f"follow if_unknown:   {plain}"]),
             ]
         )
     elif letter["state"] == "open" and letter.get("old_copy"):

@@ -12,10 +12,12 @@ from typing import Annotated
 
 import typer
 
-from bothends.admin.console import actor, console
+from bothends.admin import open_calls
+from bothends.admin.console import AdminSession, actor, console
 from bothends.cli.options import AppOption, By, Json, Reason, Yes
-from bothends.cli.output import CliUsageError, as_json, ask, complain, echo, progress, say, table
+from bothends.cli.output import CliUsageError, as_json, ask, complain, echo, note_open_calls, progress, say, table
 from bothends.core.display import amount, parse, shown
+from bothends.engine.repairs.audit import consumer_row
 from bothends.features.erasure import removal
 from bothends.features.erasure.out_of_reach import UnerasedDataLocation, out_of_reach
 from bothends.features.erasure.search import NEWEST, ErasureKeySearch
@@ -83,6 +85,7 @@ def erase(
         proceeds = problem is None and not dry_run
         if not json:
             _show_rows(survey)
+        note_open_calls(_find_open_calls(app_console, survey))
         if proceeds and (survey.counts() or survey.unhandled):
             ask(_question(target, survey), yes)
             with progress("erasing", None) as search.advance:
@@ -207,6 +210,18 @@ def _list_rows(survey: ErasureSearchResult) -> list[dict[str, object]]:
 
 def _name(target: KeysToErase) -> str:
     return f"key {shown(next(iter(target.keys)))}" if len(target.keys) == 1 else amount(len(target.keys), "key")
+
+
+def _find_open_calls(app_console: AdminSession, survey: ErasureSearchResult) -> list[str]:
+    """Describes the open calls of the unhandled messages. Erasing also removes the idempotency keys of these calls."""
+    calls = []
+    for database in app_console.databases():
+        messages = [one for one in survey.unhandled if one.service == database.name]
+        for consumer in sorted({one.consumer for one in messages if one.consumer is not None}):
+            number = database.ask(consumer_row(database.store.admin, consumer)).id
+            ids = {one.id for one in messages if one.consumer == consumer}
+            calls += database.ask(open_calls.of_messages(database.store.admin, number, ids))
+    return calls
 
 
 def _question(target: KeysToErase, survey: ErasureSearchResult) -> str:

@@ -15,7 +15,7 @@ from bothends.base.events import SEQUENCE_MAX
 from bothends.cli.bodies import check_readable, read_body
 from bothends.cli.dead import ConsumerOption, Limit, OutboxOption
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
-from bothends.cli.output import CliUsageError, as_json, ask, columns_for_rows, duration, fields, note_cut, say, table
+from bothends.cli.output import CliUsageError, as_json, ask, columns_for_rows, duration, fields, note, note_cut, say, table
 from bothends.core.display import parse
 from bothends.stores.steps import Steps
 
@@ -147,6 +147,9 @@ def _change(
             record = database.ask(operations.record_of_head(admin, name, raw, topic=topic))
             if record is not None:
                 check_readable(app_console.declared(name), record, body)
+        if verb == "skip" and name is not None:
+            for call in database.ask(operations.show(admin, name, raw, topic=topic, limit=1))["open_calls"]:
+                note(f"{call}; later messages of the key will run although that is not resolved")
         owner = name or "the outbox"
         ask(f"{verb.capitalize()} key {key} of {owner}?", yes)
         outcome = database.transact(steps)

@@ -120,6 +120,12 @@ def note(text: str) -> None:
     _console(error=True).print(f"note: {escape_for_terminal(hint(text))}", markup=False)
 
 
+def note_open_calls(calls: Iterable[str]) -> None:
+    """Names the calls with an unknown outcome whose messages a command is about to end. Call it before ``ask``."""
+    for call in calls:
+        note(f"{call}; check that with the other system, because bothends will not resolve the call after this command")
+
+
 def note_cut(lists: Iterable[Sized], limit: int) -> None:
     """Prints a note that there may be more rows, if any of the lists that a command has read is as long as its ``--limit``."""
     if any(len(rows) >= limit for rows in lists):

@@ -13,6 +13,7 @@ from contextvars import ContextVar, copy_context
 from functools import partial
 from typing import Any, NamedTuple, TypeVar, cast
 
+import msgspec
 from django.conf import settings
 from django.db import connections, transaction
 from django.db.backends.signals import connection_created
@@ -21,11 +22,13 @@ from django.urls import set_script_prefix
 from bothends.base.contexts import RUNNING
 from bothends.base.system.thread_end import at_thread_end
 from bothends.django.leftovers import ConnectionAttributesSnapshot, changed_ones_replaced
+from bothends.engine.handling.running.effects_scope import EffectsHandlerScope
 from bothends.engine.handling.running.handler_scope import HandlerScope
 from bothends.engine.handling.running.orm import OrmAdapter
 from bothends.errors import EffectNotAllowed, StoreUnavailable
 from bothends.integrations.django_writes import JUDGE, is_setting, is_write, warn
 from bothends.service import Consumer, name_of
+from bothends.stores.common import tasks
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.django_connections import alias_of, forget_session, is_behind_pooler, is_left_open, lent, typed
 from bothends.stores.faults import DatabaseErrorKind, fault_of, within
@@ -39,7 +42,7 @@ ORM: ContextVar[DjangoOrm] = ContextVar("bothends_django_orm")
 HANDLER: ContextVar[object | None] = ContextVar("bothends_django_handler", default=None)
 """The ``ctx`` of the handler that has called this code."""
 _ALWAYS: ContextVar[list[Callable[[], object]]] = ContextVar("bothends_django_always")
-_POSTPONED: ContextVar[list[Callable[[], object]]] = ContextVar("bothends_django_postponed")
+
 _KEEPING = threading.Lock()
 """Held by the only thread of the process that may keep a Django connection to the service's database open between
 transactions."""
@@ -87,21 +90,17 @@ def is_before_begin() -> bool:
     return HANDLER.get() is not None and (run := RUNNING.get()) is not None and not run.begun
 
 
-def within_transaction(write: Callable[[], object]) -> None:
-    """Calls ``write`` so that it commits with the handler's run: at once, or after the handler has returned if its transaction
-    has not begun yet (``is_before_begin``)."""
-    if is_before_begin():
-        _POSTPONED.get().append(write)
-    else:
-        write()
+def postpone_task_row(row: tasks.NewTaskRow) -> None:
+    """Inserts the result row of a task call after the handler has returned. For a handler that ``is_before_begin``."""
+    cast("EffectsHandlerScope", RUNNING.get()).postpone_write(msgspec.json.encode(row))
 
 
-def _write_postponed() -> None:
-    if writes := _POSTPONED.get():
-        if not (scope := cast("HandlerScope", RUNNING.get())).begun:
+def _write_postponed(orm: DjangoOrm) -> None:
+    if isinstance(scope := RUNNING.get(), EffectsHandlerScope) and scope.postponed_writes:
+        if not scope.begun:
             scope.begin()
-        for write in writes:
-            write()
+        for write in scope.postponed_writes:
+            orm.own(scope, msgspec.json.decode(write, type=tasks.NewTaskRow).add)
 
 
 def refuse_broken(connection: Any) -> None:
@@ -233,7 +232,6 @@ class DjangoOrm(OrmAdapter):
             ORM.set(self)
             JUDGE.set(self._judge)
             _ALWAYS.set([])
-            _POSTPONED.set([])
             _set_script_prefix()
             at_thread_end(_close_own_connections)
             if _THREAD.is_aging:
@@ -253,7 +251,7 @@ class DjangoOrm(OrmAdapter):
                 try:
                     call()
                     refuse_broken(connection)
-                    _write_postponed()
+                    _write_postponed(self)
                     on_commit = [callback for _, callback, _ in connection.run_on_commit]
                 finally:
                     if connection.run_on_commit:

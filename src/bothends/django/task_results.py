@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from datetime import datetime, timedelta
-from functools import cache, partial
+from functools import cache
 from typing import Any, TypeVar
 
 from django.conf import settings
@@ -18,7 +18,7 @@ from django.utils import timezone
 from bothends.core.start_markers import is_run_in_progress
 from bothends.django import task_calls
 from bothends.django.conf import configured, project_service
-from bothends.django.orm import HANDLER, is_before_begin, within_transaction
+from bothends.django.orm import HANDLER, is_before_begin, postpone_task_row
 from bothends.django.task_calls import EnqueuedTaskCall
 from bothends.django.task_interface import Task, TaskError, TaskResult, TaskResultDoesNotExist, TaskResultStatus
 from bothends.outbox import AddOptions
@@ -102,8 +102,11 @@ def store(
         "enqueued_at": _text(result.enqueued_at),
     }
     row = tasks.TaskCallRow(result.id, service.source, f"{service.name}.tasks.{task.queue_name}", topic, json.dumps(text))
-    add = partial(tasks.add, call=row, unique_key=key, after_s=_after_s(task), keep_s=keep.total_seconds(), event=event)
-    within_transaction(lambda: _run(lambda store: add(store.admin)))
+    new = tasks.NewTaskRow(row, key, _after_s(task), keep.total_seconds())
+    if is_before_begin():
+        postpone_task_row(new)
+    else:
+        _run(lambda store: new.add(store.admin, event))
 
 
 def read(alias: str, queues: set[str], id: object, timeout_of: Callable[[str], float]) -> TaskResult[Any]:

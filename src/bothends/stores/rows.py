@@ -93,11 +93,29 @@ class ExternalCallRow(NamedTuple):
     result: bytes | None
     error: str
     runs: int
-    """The number of attempts, which grows with every claim. A claim succeeds only if it has not changed since it was read."""
+    """The number of times that the call was made, which grows with every claim. A claim succeeds only if it has not changed
+    since it was read."""
     leased: bool
     """True if the call is in progress and its worker's lease has not ended."""
     left_s: float = 0.0
     """Seconds until that lease ends, unless it is renewed."""
+    outputs: bytes | None = None
+    """What the function of a completed call has added to its transaction (``base/codecs/call_outputs.py``)."""
+    age_s: float = 0.0
+    """Seconds since the first call that may have reached the other system."""
+
+
+class RecordedCall(NamedTuple):
+    """One ``ctx.once`` call in a list of the calls of several messages."""
+
+    source: str
+    message_id: str
+    name: str
+    key: str
+    error: str
+    is_open: bool
+    """Whether it is unknown if the call took effect."""
+    outputs: bytes | None
 
 
 _NAMED_BY_TEXT = msgspec.msgpack.Decoder(list[tuple[str, bytes]])

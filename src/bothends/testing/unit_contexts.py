@@ -192,6 +192,7 @@ class _HandlerContextRecorder:
         result: type[Any],
         key: str | None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], Any],
+        repeat_within: timedelta | None,
     ) -> Any:
         planned = self._plan(name)
         idempotency_key = self._key(name, key)
@@ -290,6 +291,7 @@ class _AsyncContextRecorder(_HandlerContextRecorder):
         result: type[Any],
         key: str | None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], Any],
+        repeat_within: timedelta | None,
     ) -> Any:
         planned = self._plan(name)
         idempotency_key = self._key(name, key)

@@ -6,8 +6,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from bothends.admin import causes, consumers, keys, outbox
-from bothends.admin.dead_letters import record_of, show
+from bothends.admin import causes, consumers, keys, open_calls, outbox
+from bothends.admin.dead_letters import letters, record_of, show
 from bothends.core.display import amount, parse
 from bothends.engine.repairs import dead_letters, redrive_jobs
 from bothends.engine.repairs.audit import consumer_row
@@ -23,6 +23,7 @@ from bothends.web import lost_events as resending
 from bothends.web.backend import DashboardRequestContext
 from bothends.web.bodies import EditedMessageBody, edited
 
+_CALLS_NAMED_MAX = 3
 _REDRIVE_OUTCOMES = {
     "redriven": "queued for a worker to handle",
     "already_waiting": "already waiting",
@@ -147,9 +148,12 @@ def discard(visit: DashboardRequestContext, asked: inputs.Discard) -> OperatorAc
             count += yield from dead_letters.discard(database.store.admin, id_, visit.actor(asked.reason))
         return count
 
+    admin = database.store.admin
+    chosen = database.ask(letters(admin, dead_letters.DeadLetterFilter(ids=ids), limit=len(ids)))
+    calls = "".join(f" Note that {call}." for call in database.ask(open_calls.of_letters(admin, chosen))[:_CALLS_NAMED_MAX])
     changed = database.transact(steps) > 0
     page = f"/dead-letters/{asked.service}/{ids[0]}" if len(ids) == 1 else "/causes"
-    return OperatorActionResult(f"{amount(len(ids), 'dead letter was', 'dead letters were')} discarded.", page, changed)
+    return OperatorActionResult(f"{amount(len(ids), 'dead letter was', 'dead letters were')} discarded.{calls}", page, changed)
 
 
 def retry_key(visit: DashboardRequestContext, asked: inputs.KeyAct) -> OperatorActionResult:

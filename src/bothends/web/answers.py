@@ -135,6 +135,7 @@ class DeadLetters(TypedDict):
     cause: Cause | None
     dead_letters: list[DeadLetter]
     next: str | None
+    open_calls: list[str]
 
 
 class Body(TypedDict):
@@ -190,6 +191,7 @@ class Key(TypedDict):
     version: str
     waiting: Rows
     held_by: list[DeadLetter]
+    open_calls: list[str]
 
 
 class KeyBody(Key):

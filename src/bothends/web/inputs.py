@@ -221,7 +221,7 @@ def _form(text: bytes) -> dict[str, Any]:
             values.setdefault(name, []).extend(filter(None, value.replace("\r\n", "\n").split("\n")))
         elif name.startswith("effect."):
             result = fields.get(name.replace("effect", "result", 1), "") if value.endswith("=done:") else ""
-            values.setdefault("effects", []).append(value + result)
+            values.setdefault("effects", []).extend([value + result] if value else [])
         elif (value or name in ("body", "key")) and not name.startswith("result."):  # an empty field counts as absent
             values[name] = value.replace("\r\n", "\n")
     return values

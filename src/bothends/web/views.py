@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from bothends.admin import causes as admin_causes
-from bothends.admin import dead_letters, trace
+from bothends.admin import dead_letters, open_calls, trace
 from bothends.admin import keys as admin_keys
 from bothends.admin import outbox as admin_outbox
 from bothends.admin.console import AdminDatabase
@@ -18,6 +18,7 @@ from bothends.admin.running import longest_first, runs, traced
 from bothends.admin.status_types import Comparison, ConsumerStatus
 from bothends.base.config.resolving import shown, unknown_variables
 from bothends.core.display import parse
+from bothends.core.open_calls import needs_decision
 from bothends.engine.repairs import redrive_jobs
 from bothends.engine.repairs.dead_letters import DeadLetterFilter
 from bothends.engine.repairs.errors import OperatorTargetNotFound, TooSlow
@@ -95,6 +96,8 @@ def letters(visit: DashboardRequestContext, asked: inputs.DeadLetterListQuery) -
         "cause": cause,
         "dead_letters": [row.as_json() for row in rows[: asked.limit]],
         "next": rows[-2].cursor if len(rows) > asked.limit else None,
+        "open_calls": database.ask(open_calls.of_letters(admin, rows[: asked.limit])),
+        "needs_decision": bool(rows) and all(needs_decision(row.reason, row.error) for row in rows),
     }
 
 

@@ -120,7 +120,11 @@ def discard(admin: AdminSteps, letter_id: int, actor: AuditActor) -> Steps[bool]
         yield from inbox_rows.mark_discarded(admin, letter.inbox)
     released = yield from release_held_key(admin, letter)
     yield from dead_letter_rows.mark_discarded(admin, letter_id)
-    detail = {"consumer": letter.consumer, "message_id": letter.message_id, "key_released": released}
+    detail: dict[str, object] = {"consumer": letter.consumer, "message_id": letter.message_id, "key_released": released}
+    if letter.reason != "conflict" and (
+        calls := (yield from inbox_rows.open_calls(admin, letter.consumer_id, [letter.message_id]))
+    ):
+        detail["open_calls"] = [call.name for call in calls]
     yield from audit(admin, actor, "dead discard", f"dead letter {letter_id}", detail)
     return True
 

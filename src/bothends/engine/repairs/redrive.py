@@ -21,6 +21,7 @@ from typing import Literal
 from bothends.base.codecs import erased
 from bothends.base.codecs.cloudevents import is_name
 from bothends.brokers.contract import Broker
+from bothends.core.open_calls import needs_decision
 from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
 from bothends.engine.repairs.dead_letters import is_held_by_other_letter, locked, release_held_key
 from bothends.engine.repairs.errors import OperatorCommandRefused
@@ -129,7 +130,7 @@ def refusal(
     if decisions or letter.reason == "outcome_unknown":
         effects = yield from inbox_rows.states(admin, letter.inbox, lock=lock)
         undecided = sorted({name for name, state, _ in effects if state in _UNKNOWN} - set(decisions))
-        if letter.reason == "outcome_unknown" and undecided:
+        if needs_decision(letter.reason, letter.error) and undecided:
             return (
                 f"dead letter {letter.id}: it is unknown whether the call {undecided[0]!r} took effect. Find out, then pass "
                 f"--effect {undecided[0]}=done:JSON with what it returned (null for nothing), {undecided[0]}=not-done, or "

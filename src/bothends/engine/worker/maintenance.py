@@ -58,6 +58,8 @@ _NEWER_S = 300.0
 _MEASURE_SHARE = 20
 """Measuring the parked messages takes at most a twentieth of the time."""
 _OUTAGE_S = 0.5
+_UNSTORED_S = 0.5
+"""Seconds that a run has to store the result of its ``ctx.once`` call, before the maintenance thread stores it."""
 _LOCKED_S, _LOCKED_REST_S = 5.0, 2.0
 """Seconds after which a row that stays locked is logged, and seconds between two tries, each of which delays the other
 consumers."""
@@ -272,6 +274,8 @@ class ConsumerMaintenance:
             self._execute_in_transaction(self.stall_detector.store_current_trouble())
         if self._is_cut_off:
             return
+        if config.unstored_results.entries:
+            self._execute_without_transaction(config.unstored_results.store_older_than(_UNSTORED_S))
         if self._membership is not None and self._membership[1] != self._recorded_topic_ids:
             self._record_topic_ids(*self._membership)
         if must_read_markers and self._execute_without_transaction(self._claims.read_markers()):
@@ -319,6 +323,7 @@ class ConsumerMaintenance:
             running = [work.lease for work in in_flight.unsettled_work()]
             waiting = [lease for lease in in_flight.leases() if lease not in running]
         try:
+            self._execute_without_transaction(self._config.unstored_results.store_older_than(0.0))
             if self._markers_to_void:
                 self._void_start_markers()
             self._report_progress()

@@ -1,13 +1,24 @@
 """Records a handler's calls to other systems (``ctx.once``) in the table ``effects``, one row for each call of each message.
 Every step function is one statement, and so one durable commit."""
 
+from collections.abc import Collection
 from typing import Any
 
 from bothends.stores.dialect import SqlBuilder
-from bothends.stores.rows import ExternalCallPrimaryKey, ExternalCallRow
+from bothends.stores.on_dead import RESERVED_NAMES
+from bothends.stores.rows import ExternalCallPrimaryKey, ExternalCallRow, OrderingKey, RecordedCall
 from bothends.stores.steps import Sql, Steps
 
 _ROW = "consumer = :consumer and message_id = :message_id and source = :source and name = :name"
+IS_CALL = f"name not in {RESERVED_NAMES} and substr(name, 1, 6) <> '(ask) '"
+"""The SQL condition for the rows of ``ctx.once`` calls. The others are requests made with ``ask``, and bookkeeping."""
+IS_OPEN = "(state in ('unknown', 'in_progress') or state <> 'completed' and coalesce(decided_by, '') = 'repeat')"
+"""The SQL condition for a call that may or may not have taken effect. An operator who allows a repeat has not found out."""
+HAS_NO_CALLS = (
+    f"not exists (select 1 from {{s}}.effects where consumer = :consumer and message_id = :id and source = :source "
+    f"and {IS_CALL})"
+)
+_INTERRUPTED_MAX = 100_000
 
 
 class ExternalCallSteps:
@@ -52,23 +63,59 @@ class ExternalCallSteps:
         # limit is twice the lease, because on SQLite a lease may be renewed after this statement has read the clock.
         result = yield self._sql(
             "select state, key, result, error, runs, state = 'in_progress' and worker <> :worker and "
-            f"lease_until > {{leaseclock}} and lease_until <= {{lease:lease_s}}, {{left:lease_until}} "
-            f"from {{s}}.effects where {_ROW}",
+            f"lease_until > {{leaseclock}} and lease_until <= {{lease:lease_s}}, {{left:lease_until}}, outputs, "
+            f"{{age:started_at}} from {{s}}.effects where {_ROW}",
             effect,
             worker=worker,
             lease_s=2 * lease_s,
         )
         if not result.rows:
             return None
-        state, key, value, error, runs, leased, left_s = result.rows[0]
-        return ExternalCallRow(state, key, value, error, runs, bool(leased), float(left_s) if leased else 0.0)
+        state, key, value, error, runs, leased, left_s, outputs, age_s = result.rows[0]
+        return ExternalCallRow(state, key, value, error, runs, bool(leased), float(left_s) if leased else 0.0, outputs, age_s)
+
+    def of_messages(self, consumer: int, names: Collection[tuple[str, str]]) -> Steps[list[RecordedCall]]:
+        """Returns the ``ctx.once`` calls of these messages (source, id), sorted by name. Runs in or outside a transaction."""
+        result = yield self._texts.sql(
+            f"select source, message_id, name, key, error, {IS_OPEN}, outputs from {{s}}.effects "
+            f"where consumer = :consumer and message_id {{text:ids}} and {IS_CALL} order by name",
+            consumer=consumer,
+            ids=self._texts.values({id for _, id in names}),
+        )
+        wanted = set(names)
+        calls = (RecordedCall(*row) for row in result.rows)
+        return [call._replace(is_open=bool(call.is_open)) for call in calls if (call.source, call.message_id) in wanted]
+
+    def is_first_run(self, consumer: int, name: tuple[str, str], key: OrderingKey) -> Steps[bool]:
+        """Returns whether a message (source, id) has no inbox row and no ``ctx.once`` call, and its key is not blocked."""
+        result = yield self._texts.sql(
+            "select not exists (select 1 from {s}.inbox where consumer = :consumer and id = :id and source = :source) "
+            "and not exists (select 1 from {s}.blocked_keys where consumer = :consumer and topic = :topic and key = :key "
+            f"and keyed = :keyed) and {HAS_NO_CALLS}",
+            consumer=consumer,
+            source=name[0],
+            id=name[1],
+            **key._asdict(),
+        )
+        return bool(result.rows[0][0])
+
+    def in_progress(self, consumer: int) -> Steps[set[tuple[str, str]]]:
+        """Returns the consumer's messages (source, id) that have a call in progress, whether or not its worker is alive."""
+        result = yield self._texts.sql(  # the inner query reads only the index of the calls in progress
+            "select source, message_id from (select consumer, source, message_id from {s}.effects "
+            f"where state = 'in_progress' order by worker limit {_INTERRUPTED_MAX}) calls where consumer = :consumer",
+            consumer=consumer,
+        )
+        return {(source, id) for source, id in result.rows}
 
     def claim(self, effect: ExternalCallPrimaryKey, *, worker: str, lease_s: float, runs: int) -> Steps[int | None]:
         """Claims an external call for another attempt, if it is not completed and its count of ``runs`` is unchanged since it
-        was read. Returns the number of the new attempt, or None if another worker was faster."""
+        was read. Returns the number of the new attempt, or None if another worker was faster. ``started_at`` stays the time of
+        the first call that may have been sent."""
         result = yield from self._texts.change_returning(
             "update {s}.effects set state = 'in_progress', worker = :worker, runs = runs + 1, lease_until = {lease:lease_s}, "
-            f"changed_at = {{now}} where {_ROW} and runs = :runs and state <> 'completed'",
+            "started_at = case when state = 'not_sent' and coalesce(decided_by, '') <> 'repeat' then {now} "
+            f"else started_at end, changed_at = {{now}} where {_ROW} and runs = :runs and state <> 'completed'",
             returning="runs",
             **self._params(effect),
             worker=worker,
@@ -87,14 +134,15 @@ class ExternalCallSteps:
             lease_s=lease_s,
         )
 
-    def complete(self, effect: ExternalCallPrimaryKey, *, result: bytes) -> Steps[bool]:
+    def complete(self, effect: ExternalCallPrimaryKey, *, result: bytes, outputs: bytes | None = None) -> Steps[bool]:
         """Marks an external call as ``completed`` and stores its result, whichever attempt made the call. Returns False, and
         keeps the first result, if it was completed already."""
         done = yield self._sql(
             "update {s}.effects set state = 'completed', result = :result, error = '', lease_until = null, "
-            f"changed_at = {{now}} where {_ROW} and state <> 'completed'",
+            f"outputs = cast(:outputs as {{type:blob}}), changed_at = {{now}} where {_ROW} and state <> 'completed'",
             effect,
             result=result,
+            outputs=outputs,
         )
         return done.count == 1
 
@@ -108,5 +156,16 @@ class ExternalCallSteps:
             worker=worker,
             runs=runs,
             state=state,
+            error=error,
+        )
+
+    def mark_unknown(self, effect: ExternalCallPrimaryKey, *, runs: int, error: str) -> Steps[None]:
+        """Stores that the outcome of attempt number ``runs`` is unknown, whichever worker has made it. Changes nothing if the
+        outcome has become known, or if a later attempt has begun."""
+        yield self._sql(
+            "update {s}.effects set state = 'unknown', error = :error, lease_until = null, changed_at = {now} "
+            f"where {_ROW} and runs = :runs and state in ('unknown', 'in_progress')",
+            effect,
+            runs=runs,
             error=error,
         )

@@ -226,7 +226,7 @@ class InboxSteps(RateLimitSteps):
         self, consumer: int, worker: str, name: Name, key: OrderingKey, *, call: str
     ) -> Steps[tuple[int, bool]]:
         """Writes the start marker of one message, like ``mark_start``. Returns its number, and True only if the message is not
-        in the inbox and its key is not blocked. After False the caller checks with ``known`` and ``blocked``, so only a store
+        in the inbox, has no ``ctx.once`` call, and its key is not blocked. After False the caller checks again, so only a store
         that can check in the marker's own statement needs to override this. Runs outside a transaction."""
         return (yield from self.mark_start(consumer, worker, msgspec.json.encode([name]).decode(), call=call)), False
 

@@ -107,6 +107,18 @@ def add(
     yield statement
 
 
+class NewTaskRow(NamedTuple):
+    """The arguments of ``add``. They can be stored with the result of a ``ctx.once`` call, so their order must not change."""
+
+    call: TaskCallRow
+    unique_key: bytes | None
+    after_s: float
+    keep_s: float
+
+    def add(self, admin: AdminSteps, event: Sql | None = None) -> Steps[None]:
+        return add(admin, self.call, unique_key=self.unique_key, after_s=self.after_s, keep_s=self.keep_s, event=event)
+
+
 def waiting_equal(store: Store, unique_key: bytes, *, after_s: float, in_turn: bool) -> Steps[TaskCallRow | None]:
     """Returns a task call with this ``unique_key`` that has not begun and is due no later than ``after_s`` or now, so that a
     new call can be merged into it; or None. Runs in the caller's transaction.

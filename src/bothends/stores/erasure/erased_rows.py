@@ -32,7 +32,7 @@ _RESULTS = {
     "effects": (
         f"{_OF_CONSUMERS} and (message_id, source) in {{names}} and "
         f"(result is not null or error not in ('', :error) or key <> '' and {_IS_OWN_KEY})",
-        f"result = null, error = :error, key = case when {_IS_OWN_KEY} then '' else key end",
+        f"result = null, outputs = null, error = :error, key = case when {_IS_OWN_KEY} then '' else key end",
     ),
     "inbox": (f"{_OF_CONSUMERS} and (id, source) in {{names}} and result <> :result", "result = :result"),
     "requests": (

@@ -19,7 +19,7 @@ from bothends.stores.steps import Steps
 
 _STATES = ("open", "redriven", "done", "discarded")
 _FINGERPRINT_DIGITS = 16
-_MAY_HOLD = f"{KEY} and state = 'open' and reason not in ('conflict', 'skipped')"
+_MAY_HOLD = f"{KEY} and state = 'open' and reason not in ('conflict', 'skipped') and fingerprint <> 'skipped'"
 _OLD_COPY = ("late", "maybe_handled")
 _IDS_AT_ONCE = 500
 _COLUMNS = """d.id, c.name, d.owner, d.state, d.reason, d.fingerprint, d.error, d.source, d.message_id, d.type, d.topic,
@@ -371,6 +371,13 @@ def mark_skipped(admin: AdminSteps, ids: Sequence[int]) -> Steps[None]:
     params: dict[str, Any] = {}
     query = f"update {{s}}.dead_letters set reason = 'skipped', changed_at = {{now}} where id in ({listed(params, 'id', ids)})"
     yield admin.sql(query, **params)
+
+
+def mark_outcome_unknown(admin: AdminSteps, letter_id: int, error: str) -> Steps[None]:
+    """Gives a skipped dead letter the reason ``outcome_unknown``. Its fingerprint says that it blocks no key. Runs in the
+    caller's transaction."""
+    query = "update {s}.dead_letters set reason = 'outcome_unknown', fingerprint = 'skipped', error = :error where id = :id"
+    yield admin.sql(query, id=letter_id, error=error)
 
 
 def reopen_skipped(admin: AdminSteps, letter_id: int) -> Steps[None]:

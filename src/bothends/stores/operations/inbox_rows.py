@@ -1,8 +1,10 @@
 """Reads and changes what the inbox knows of one message, for repairs: its row, and the outcomes of its external calls
 (``ctx.once``)."""
 
+from collections.abc import Collection
 from typing import Any, Literal, NamedTuple
 
+from bothends.stores.common.effects import IS_CALL, IS_OPEN
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.on_dead import ON_DEAD
 from bothends.stores.operations.queries import named
@@ -74,9 +76,47 @@ def states(admin: AdminSteps, message: InboxKey, *, lock: bool) -> Steps[list[Ex
 
 def details(admin: AdminSteps, message: InboxKey) -> Steps[list[dict[str, Any]]]:
     """Returns up to 100 of a message's external calls (``ctx.once``) as dicts, sorted by name."""
-    query = f"select name, state, key, error, runs, decided_by from {{s}}.effects where {_CALLS} order by name limit 100"
-    result = yield admin.sql(query, **message._asdict())
-    return named(result, "name state key error runs decided_by")
+    result = yield admin.sql(
+        f"select name, state, key, error, runs, decided_by, {IS_CALL} and {IS_OPEN} from {{s}}.effects where {_CALLS} "
+        "order by name limit 100",
+        **message._asdict(),
+    )
+    return [row | {"open": bool(row["open"])} for row in named(result, "name state key error runs decided_by open")]
+
+
+class OpenCallRow(NamedTuple):
+    """A ``ctx.once`` call that may or may not have taken effect."""
+
+    source: str
+    message_id: str
+    name: str
+    key: str
+    error: str
+
+
+_OPEN_CALLS = (
+    f"select source, message_id, name, key, error from {{s}}.effects e where consumer = :consumer and {IS_CALL} and {IS_OPEN}"
+)
+
+
+def open_calls(admin: AdminSteps, consumer: int, ids: Collection[str]) -> Steps[list[OpenCallRow]]:
+    """Returns the open calls of the consumer's messages with these ids."""
+    query = f"{_OPEN_CALLS} and message_id {{text:ids}} order by message_id, name"
+    result = yield admin.sql(query, consumer=consumer, ids=admin.values(ids))
+    return [OpenCallRow(*row) for row in result.rows]
+
+
+def unsettled_calls(admin: AdminSteps, consumer: int, *, only_unread: bool, limit: int) -> Steps[list[OpenCallRow]]:
+    """Returns the open calls of the consumer's messages that are neither processed nor discarded. With ``only_unread``, only
+    of those that have no inbox row. Reads all calls of the consumer."""
+    settled = "" if only_unread else "and i.state in ('p', 'x')"
+    result = yield admin.sql(
+        f"{_OPEN_CALLS} and not exists (select 1 from {{s}}.inbox i where i.consumer = e.consumer and i.id = e.message_id "
+        f"and i.source = e.source {settled}) order by message_id, name limit :limit",
+        consumer=consumer,
+        limit=limit,
+    )
+    return [OpenCallRow(*row) for row in result.rows]
 
 
 def decide(

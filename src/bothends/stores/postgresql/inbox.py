@@ -15,6 +15,7 @@ import msgspec
 from msgspec.structs import astuple
 
 from bothends.stores import meta
+from bothends.stores.common.effects import HAS_NO_CALLS
 from bothends.stores.common.inbox import InboxSteps
 from bothends.stores.common.parked_messages import LETTER, MESSAGE, PARKED, Name, message_values
 from bothends.stores.common.wait_queues import ASLEEP_S, WOKEN_MAX, WaitQueueSteps, select_end, turn_of
@@ -72,7 +73,9 @@ _MARK_START_AND_CHECK = (
     _MARK_START
     + """, not exists (select from {s}.inbox where consumer = :consumer and id = :id and source = :source)
     and not exists (
-        select from {s}.blocked_keys where consumer = :consumer and topic = :topic and key = :key and keyed = :keyed)"""
+        select from {s}.blocked_keys where consumer = :consumer and topic = :topic and key = :key and keyed = :keyed)
+    and """
+    + HAS_NO_CALLS
 )
 _DELETE_REPLACED = "with replaced as (delete from {s}.runs where id = any(:replaces::bigint[]))"
 _GIVEN = (

@@ -2,27 +2,32 @@
 
 "In progress" is committed before the call, and "completed" with the result after it. A later run of the message gets the
 stored result and makes no call. If the process dies in between, the outcome is *unknown*, and ``if_unknown`` says what to
-do. ``core/effect_states.py`` makes that decision.
+do. ``core/effect_states.py`` makes that decision, and ``core/open_calls.py`` says what happens if no later run gets to it.
 """
 
 import inspect
 import math
 import shlex
 import uuid
+from asyncio import CancelledError
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
+from datetime import timedelta
 from functools import partial
 from types import FunctionType
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from bothends.base.codecs import erased
+from bothends.base.codecs.call_outputs import CallOutputs, decode_outputs, encode_outputs
 from bothends.base.codecs.json import Codec, codec_for
 from bothends.base.events import NotDone
 from bothends.core.consuming import OutcomeUnknown, is_not_sent
 from bothends.core.effect_states import OutsideCallNextAction, OutsideCallStatus, next_move, pause_s
 from bothends.core.error_texts import describe_error
+from bothends.core.open_calls import UNFIT, MessageCalls, OpenCall
 from bothends.engine.handling.transactions.commands import SleepCommand
+from bothends.engine.handling.transactions.unstored_results import CallResult, UnstoredResults
 from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, Permanent, StoreUnavailable, Undecodable
 from bothends.stores.contract import ExternalCallSteps
 from bothends.stores.on_dead import RESERVED_NAMES
@@ -34,9 +39,6 @@ KEY_MAX = 255
 RESULT_MAX = 900_000
 """Most bytes of a stored result."""
 _WAIT_S = 0.1
-_UNFIT = "its result does not fit result=: "
-"""The prefix of the stored error if a call has returned, but its result could not be encoded."""
-_QUOTED_MAX = 300
 _KEY_NAMESPACE = uuid.UUID("5f0c9d4e-6c2b-5d0e-9d52-3c8a1c1f7b11")
 
 IfUnknown = Literal["hold", "repeat"] | Callable[[str], Any]
@@ -52,9 +54,31 @@ def effect_key(consumer: str, source: str, id: str, name: str) -> str:
     return str(uuid.uuid5(_KEY_NAMESPACE, "\n".join((consumer, source, id, name))))
 
 
-_Script = Generator[Sql | SleepCommand | Callable[[], Any], Any, Any]
+class UserFunctionCall(NamedTuple):
+    """A command to call a function of the user, and to note in ``outputs`` what it adds to the handler's transaction."""
+
+    call: Callable[[], Any]
+    outputs: CallOutputs
+
+
+_Script = Generator[Sql | SleepCommand | UserFunctionCall, Any, Any]
 """Yields statements, pauses, and calls of the user's functions. The answer to a call is its result (awaited, if it is a
 coroutine)."""
+
+
+class _CallAttempt(NamedTuple):
+    """The arguments of one ``ctx.once`` call in one run."""
+
+    effect: ExternalCallPrimaryKey
+    key: str
+    codec: Codec
+    if_unknown: IfUnknown
+    repeat_within_s: float
+    outputs: CallOutputs
+
+    @property
+    def policy(self) -> Literal["hold", "repeat", "find_out"]:
+        return "find_out" if callable(self.if_unknown) else self.if_unknown
 
 
 @dataclass(eq=False)
@@ -82,8 +106,9 @@ class OnceCallExecutor:
     """The maximum seconds that a refused call waits for the other calls of its run."""
     waiting: list[None] = field(default_factory=list)
     """Has one entry for each call, in all runs of the consumer, that is waiting for another worker's lease."""
-    unknown: dict[str, OutcomeUnknown] = field(default_factory=dict)
-    """The calls with ``if_unknown="hold"`` that this run has begun, and whose outcome is not known, by name."""
+    calls: MessageCalls = field(default_factory=MessageCalls)
+    """Starts with the calls that earlier runs have left open, and is kept up to date."""
+    unstored_results: UnstoredResults = field(default_factory=UnstoredResults)
     has_on_dead: bool = False
     """Whether the consumer has an ``on_dead`` callback, which reserves some names of calls."""
     key_digest: bytes | None = None
@@ -91,6 +116,8 @@ class OnceCallExecutor:
     _repeated_names: set[str] = field(default_factory=set)
     """The calls that this run repeats after an unknown outcome. If one of them fails, its outcome stays unknown, because the
     earlier call may have happened."""
+    _allowed_to_repeat: set[str] = field(default_factory=set)
+    """The open calls that this run repeats by an operator's decision. A failure leaves them open, and the decision in force."""
     answered: set[str] = field(default_factory=set)
     """The names of this run's calls that have returned or were permanently refused."""
     _used_names: set[str] = field(default_factory=set)
@@ -104,36 +131,58 @@ class OnceCallExecutor:
         result: type[Any],
         key: str | None,
         if_unknown: IfUnknown,
+        repeat_within: timedelta | None = None,
         refusal: Callable[[], Exception | None] = lambda: None,
+        add_again: Callable[[CallOutputs], None] = lambda outputs: None,
     ) -> _Script:
         """Makes the call, or returns its stored result. The connection must not be in a transaction.
 
-        ``refusal`` is called just before the call, and any error that it returns is raised. Also raises the errors of ``call``,
-        EffectNotAllowed, and OutcomeUnknown (with ``if_unknown="hold"``).
+        ``refusal`` is called just before the call, and any error that it returns is raised. A run that gets a stored
+        result passes the outputs that were stored with it to ``add_again``. Also raises the errors of ``call``,
+        EffectNotAllowed, and OutcomeUnknown.
         """
         self._check_name_and_key(name, key)
         _check_signature(name, call)
-        codec: Codec = codec_for(result)  # type: ignore[arg-type]
-        effect = ExternalCallPrimaryKey(self.consumer, self.source, self.message_id, name)
-        wanted_key = key if key is not None else effect_key(self.consumer_name, self.source, self.message_id, name)
-        run: int | None = yield from self._record_call_started(effect, wanted_key)
+        attempt = _CallAttempt(
+            ExternalCallPrimaryKey(self.consumer, self.source, self.message_id, name),
+            key if key is not None else effect_key(self.consumer_name, self.source, self.message_id, name),
+            codec_for(result),  # type: ignore[arg-type]
+            if_unknown,
+            math.inf if repeat_within is None else repeat_within.total_seconds(),
+            CallOutputs(),
+        )
+        if self.calls.open:
+            yield from self._refuse_if_it_may_replace_open_call(attempt)
+        run: int | None = yield from self._record_call_started(attempt.effect, attempt.key)
         if run is None:
-            stored = yield from self._resume_earlier_call(effect, wanted_key, if_unknown, codec)
+            stored = yield from self._resume_earlier_call(attempt, add_again)
             if not isinstance(stored, int):
-                return _decode_result(codec, stored, name)
+                self.calls.open.pop(name, None)
+                return _decode_result(attempt.codec, stored, name)
             run = stored
         if (refused := refusal()) is not None:
-            yield from self._refuse_call(effect, run, refused)
-        if if_unknown == "hold":
-            self.unknown[name] = _build_unknown_outcome_error(name, wanted_key)
+            yield from self._refuse_call(attempt.effect, run, refused)
+        open_call = self.calls.open.setdefault(name, OpenCall(name, attempt.key, policy=attempt.policy))
         self._running_names.add(name)
         try:
-            with self.calling(effect):
-                encoded: bytes = yield from self._call_and_store_outcome(effect, wanted_key, call, codec, run)
+            with self.calling(attempt.effect):
+                encoded: bytes = yield from self._call_and_store_outcome(attempt, call, run, open_call)
         finally:
             self._running_names.discard(name)
-        self.unknown.pop(name, None)
-        return _decode_result(codec, encoded, name)
+        return _decode_result(attempt.codec, encoded, name)
+
+    def _refuse_if_it_may_replace_open_call(self, attempt: _CallAttempt) -> _Script:
+        """Raises OutcomeUnknown for a call with a new name while this run has not reached an open call, since a release may
+        have renamed that call. Only a call that is always harmless to repeat may be made then."""
+        if (own := self.calls.open.get(attempt.effect.name)) is not None:
+            own.policy = attempt.policy if own.key == attempt.key else None
+        elif (
+            (attempt.policy != "repeat" or attempt.repeat_within_s < math.inf)
+            and self.calls.find_unreached() is not None
+            and (yield from self.steps.read(attempt.effect, worker=self.worker, lease_s=self.lease_s)) is None
+            and (unreached := self.calls.find_unreached()) is not None
+        ):
+            raise unreached.as_error(f"The handler went on to the new call {attempt.effect.name!r}, which was not made")
 
     def _record_call_started(self, effect: ExternalCallPrimaryKey, key: str) -> Steps[int | None]:
         return self.steps.start(effect, key=key, worker=self.worker, lease_s=self.lease_s, key_digest=self.key_digest)
@@ -150,11 +199,11 @@ class OnceCallExecutor:
         raise refused
 
     def _resume_earlier_call(
-        self, effect: ExternalCallPrimaryKey, key: str, if_unknown: IfUnknown, codec: Codec
+        self, attempt: _CallAttempt, add_again: Callable[[CallOutputs], None]
     ) -> Generator[Any, Any, int | bytes]:
         """Handles a call that an earlier run has already recorded. Returns its stored result, or the number of this run if this
         run may make the call now."""
-        policy: Literal["hold", "repeat", "find_out"] = "find_out" if callable(if_unknown) else if_unknown
+        effect, key = attempt.effect, attempt.key
         while True:
             row: ExternalCallRow | None = yield from self.steps.read(effect, worker=self.worker, lease_s=self.lease_s)
             if row is None:  # an operator has deleted the row meanwhile
@@ -162,35 +211,44 @@ class OnceCallExecutor:
                 if run is not None:
                     return run
                 continue
-            if not row.key and row.error == erased.ERROR:
-                raise _build_erased_error(effect.name)
-            if row.key != key:
-                raise EffectNotAllowed(
-                    f"ctx.once({effect.name!r}) was called with the idempotency key {row.key!r} before, and with {key!r} now: "
-                    "derive the key from the event alone, so that every attempt uses the same key"
-                )
+            _check_same_call(row, attempt)
             state = OutsideCallStatus(row.state)
-            move = next_move(state, leased=row.leased, if_unknown=policy)
+            is_too_late = row.age_s > attempt.repeat_within_s
+            move = next_move(state, leased=row.leased, if_unknown="hold" if is_too_late else attempt.policy)
             if move is OutsideCallNextAction.RETURN:
-                return _require_stored_result(row, effect.name)
+                result = _require_stored_result(row, effect.name)
+                add_again(decode_outputs(row.outputs))
+                return result
             if move is OutsideCallNextAction.WAIT:
                 yield from self._wait_for_other_worker(effect, row)
                 continue
+            if state in (OutsideCallStatus.UNKNOWN, OutsideCallStatus.IN_PROGRESS):
+                open_call = self.calls.open[effect.name] = OpenCall(effect.name, key, row.error, attempt.policy)
+                if move is OutsideCallNextAction.HOLD:
+                    yield from self._hold(attempt, row, open_call)
+                is_looked_up = move is OutsideCallNextAction.FIND_OUT
+                if is_looked_up and (found := (yield from self._look_up_unknown_outcome(attempt, row, open_call))) is not None:
+                    return found
+            # The claim fails if anybody has made the call since the row was read, which would also outdate the lookup.
             claimed: int | None = yield from self.steps.claim(effect, worker=self.worker, lease_s=self.lease_s, runs=row.runs)
             if claimed is None:
                 continue
-            if move is OutsideCallNextAction.HOLD:
-                error_text = row.error or "the worker died during the call"
-                yield from self._record_call_failed(effect, claimed, OutsideCallStatus.UNKNOWN, error_text)
-                raise _build_unknown_outcome_error(effect.name, key, row.error)
-            if move is OutsideCallNextAction.CALL:
-                if state in (OutsideCallStatus.UNKNOWN, OutsideCallStatus.IN_PROGRESS):
-                    self._repeated_names.add(effect.name)
-                return claimed
-            result = yield from self._look_up_unknown_outcome(effect, claimed, key, if_unknown)
-            if result is NotDone.NOT_DONE:
-                return claimed
-            return (yield from self._store_result(effect, _encode_result(codec, result, effect.name)))
+            if move is OutsideCallNextAction.FIND_OUT:
+                del self.calls.open[effect.name]
+            elif state in (OutsideCallStatus.UNKNOWN, OutsideCallStatus.IN_PROGRESS):
+                self._repeated_names.add(effect.name)
+            elif effect.name in self.calls.open:
+                self._allowed_to_repeat.add(effect.name)
+            return claimed
+
+    def _hold(self, attempt: _CallAttempt, row: ExternalCallRow, open_call: OpenCall) -> _Script:
+        """Raises OutcomeUnknown for a call that must not be repeated."""
+        yield from self.steps.mark_unknown(attempt.effect, runs=row.runs, error=row.error or "the worker died during the call")
+        open_call.policy = "hold"
+        error = open_call.as_error()
+        if attempt.policy == "repeat":
+            error = OutcomeUnknown(f"{error}. The call was not repeated, because repeat_within has passed")
+        raise error
 
     def _wait_for_other_worker(self, effect: ExternalCallPrimaryKey, leased: ExternalCallRow) -> _Script:
         """Waits until another worker's call has ended or its lease has expired."""
@@ -203,30 +261,43 @@ class OnceCallExecutor:
         finally:
             self.waiting.pop()
 
-    def _store_result(self, effect: ExternalCallPrimaryKey, result: bytes) -> Generator[Any, Any, bytes]:
-        """Stores the result as completed. Returns the result that counts, which is the first one that was stored."""
-        if (yield from self.steps.complete(effect, result=result)):
-            return result
-        row = yield from self.steps.read(effect, worker=self.worker, lease_s=self.lease_s)
-        return _require_stored_result(row, effect.name)
+    def _store_result(self, attempt: _CallAttempt, value: bytes) -> Generator[Any, Any, bytes]:
+        """Stores the result as completed. Returns the result that counts, which is the first one that was stored. If this
+        fails, the result stays in ``unstored_results``."""
+        result = CallResult(attempt.effect, attempt.key, self.key_digest, value, encode_outputs(attempt.outputs))
+        self.unstored_results.add(result, self.steps)
+        self.calls.open.pop(attempt.effect.name, None)
+        earlier = yield from result.store(self.steps)
+        self.unstored_results.discard(attempt.effect)
+        return value if earlier is None else _require_stored_result(earlier, attempt.effect.name)
 
-    def _look_up_unknown_outcome(self, effect: ExternalCallPrimaryKey, run: int, key: str, ask: Any) -> _Script:
-        try:
-            with self.calling(effect):
-                return (yield partial(ask, key))
-        except Exception as error:
-            yield from self._record_call_failed(effect, run, OutsideCallStatus.UNKNOWN, describe_error(error, self.hide))
-            raise
+    def _look_up_unknown_outcome(
+        self, attempt: _CallAttempt, row: ExternalCallRow, open_call: OpenCall
+    ) -> Generator[Any, Any, bytes | None]:
+        """Calls the lookup function. Stores and returns the result that it has found, or returns None for ``NOT_DONE``."""
+        assert callable(attempt.if_unknown)
+        with self.calling(attempt.effect):
+            try:
+                found = yield UserFunctionCall(partial(attempt.if_unknown, attempt.key), attempt.outputs)
+            except Exception as error:
+                open_call.was_raised = not (isinstance(error, Permanent) or is_not_sent(error))
+                open_call.error = f"an unknown outcome; its lookup then failed with {describe_error(error, self.hide)}"
+                yield from self.steps.mark_unknown(attempt.effect, runs=row.runs, error=open_call.error)
+                raise
+            if found is NotDone.NOT_DONE:
+                return None
+            return (yield from self._store_result(attempt, _encode_result(attempt.codec, found, attempt.effect.name)))
 
     def _call_and_store_outcome(
-        self, effect: ExternalCallPrimaryKey, key: str, call: Callable[[str], Any], codec: Codec, run: int
+        self, attempt: _CallAttempt, call: Callable[[str], Any], run: int, open_call: OpenCall
     ) -> _Script:
+        effect = attempt.effect
         returned = False
         try:
-            value = yield partial(call, key)
+            value = yield UserFunctionCall(partial(call, attempt.key), attempt.outputs)
             returned = True
             self.answered.add(effect.name)
-            stored = _encode_result(codec, value, effect.name)
+            stored = _encode_result(attempt.codec, value, effect.name)
         except Permanent as error:
             self.answered.add(effect.name)
             yield from self._record_call_failed(effect, run, OutsideCallStatus.REFUSED, describe_error(error, self.hide))
@@ -236,12 +307,14 @@ class OnceCallExecutor:
                 yield from self._record_call_failed(effect, run, OutsideCallStatus.NOT_SENT, describe_error(error, self.hide))
                 raise
             # A timeout, a lost connection, a bug after the answer: the effect may have happened.
-            error_text = (_UNFIT if returned and isinstance(error, InvalidEvent) else "") + describe_error(error, self.hide)
-            if effect.name in self.unknown:
-                self.unknown[effect.name] = _build_unknown_outcome_error(effect.name, key, error_text)
-            yield from self._record_call_failed(effect, run, OutsideCallStatus.UNKNOWN, error_text)
+            open_call.error = (UNFIT if returned and isinstance(error, InvalidEvent) else "") + describe_error(error, self.hide)
+            open_call.was_raised = True
+            yield from self._record_call_failed(effect, run, OutsideCallStatus.UNKNOWN, open_call.error)
             raise
-        return (yield from self._store_result(effect, stored))
+        except CancelledError:  # for example by the handler's own ``asyncio.timeout``
+            open_call.was_raised = True
+            raise
+        return (yield from self._store_result(attempt, stored))
 
     def _record_call_failed(
         self, effect: ExternalCallPrimaryKey, run: int, state: OutsideCallStatus, error: str
@@ -249,8 +322,12 @@ class OnceCallExecutor:
         if effect.name in self._repeated_names and state is not OutsideCallStatus.UNKNOWN:
             state, error = OutsideCallStatus.UNKNOWN, f"an unknown outcome; its repeat then failed with {error}"
         yield from self.steps.fail(effect, worker=self.worker, runs=run, state=state.value, error=error)
-        if state is not OutsideCallStatus.UNKNOWN:
-            self.unknown.pop(effect.name, None)
+        if state is OutsideCallStatus.UNKNOWN:
+            return
+        if effect.name in self._allowed_to_repeat:
+            self.calls.open[effect.name].policy = None  # the operator's decision applies, and not the handler's policy
+        else:
+            self.calls.open.pop(effect.name, None)
 
     def _check_name_and_key(self, name: str, key: str | None) -> None:
         if not 0 < len(name) <= NAME_MAX:
@@ -282,19 +359,15 @@ def _check_signature(name: str, call: Callable[[str], Any]) -> None:
         ) from None
 
 
-def _build_unknown_outcome_error(name: str, key: str, error: str | None = None) -> OutcomeUnknown:
-    """Returns the error that asks an operator to decide. ``error`` is what the call has ended with, redacted."""
-    quoted = (error or "")[:_QUOTED_MAX]
-    if quoted.startswith(_UNFIT):
-        return OutcomeUnknown(
-            f"{name!r} (key {key}) has returned, but {quoted}. Correct the handler, look up the result, then run `bothends "
-            f"dead redrive ID --effect {shlex.quote(name)}=done:JSON`"
+def _check_same_call(row: ExternalCallRow, attempt: _CallAttempt) -> None:
+    name = attempt.effect.name
+    if not row.key and row.error == erased.ERROR:
+        raise _build_erased_error(name)
+    if row.key != attempt.key:
+        raise EffectNotAllowed(
+            f"ctx.once({name!r}) was called with the idempotency key {row.key!r} before, and with {attempt.key!r} now: "
+            "derive the key from the event alone, so that every attempt uses the same key"
         )
-    ending = f". The call ended with {quoted}" if quoted else ""
-    return OutcomeUnknown(
-        f"it is unknown whether {name!r} (key {key}) took effect: find out, then run `bothends dead redrive ID "
-        f"--effect {shlex.quote(name)}=repeat|not-done|done:JSON`" + ending
-    )
 
 
 def _decode_result(codec: Codec, stored: bytes, name: str) -> Any:

@@ -16,7 +16,8 @@ from typing import Any, ClassVar, TypeVar
 
 from bothends.base.contexts import RUNNING
 from bothends.core.consuming import members_of
-from bothends.engine.handling.running.handler_scope import BatchContextBackend, EffectsHandlerScope, HandlerScope, OnDeadScope
+from bothends.engine.handling.running.effects_scope import EffectsHandlerScope
+from bothends.engine.handling.running.handler_scope import BatchContextBackend, HandlerScope, OnDeadScope
 from bothends.engine.handling.running.middleware import wrap_in_middleware
 from bothends.engine.handling.running.missing_awaits import close_unawaited, watch_dropped
 from bothends.engine.handling.running.orm import OrmAdapter

@@ -147,8 +147,7 @@ class FetchedBatchProcessor(MessageProcessorBase):
     def _write_and_commit(
         self, part: Sequence[Delivery], writes: PendingOutcomeWrites, transaction: str | None
     ) -> Commands[None]:
-        writes.check_outcomes(part)
-        yield from self.calls.execute_afterwards(writes.write(self.config))
+        yield from self._write_outcomes(part, writes)
         yield from self._check_and_commit(transaction, last=self._is_last_of_start_marker(part))
         # Set the outcomes only after COMMIT has been answered. A message with an outcome is acknowledged, and would be lost if
         # the commit had failed.
@@ -328,6 +327,11 @@ class FetchedBatchProcessor(MessageProcessorBase):
         """Makes later messages of the key wait."""
         waiting[delivery.queue] = state.value
         writes.blocks.append((delivery, BlockedKey(delivery.queue, state.value, delay_s)))
+
+    def _is_first_run(self, delivery: Delivery) -> Commands[bool]:
+        if delivery.resent is not None:  # an old copy must pass further checks
+            return False
+        return (yield from self.config.store.effects.is_first_run(self.config.number, delivery.name, delivery.queue))
 
     def _must_not_run(self, delivery: Delivery) -> Commands[bool]:
         number = self.config.number

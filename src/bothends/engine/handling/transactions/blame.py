@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from functools import partial
 
 from bothends.core.backoff import Backoff
-from bothends.core.consuming import decide_crash, decide_failure
+from bothends.core.consuming import FailureDecision, OutcomeUnknown, decide_crash, decide_failure
 from bothends.core.error_texts import describe_error
 from bothends.engine.handling.transactions.commands import Commands, SleepCommand
 from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
@@ -16,6 +16,7 @@ from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.gates import CustomRetryFailure
 from bothends.engine.handling.transactions.handler_calls import HandlerCaller, may_call_user_code
 from bothends.engine.handling.transactions.on_dead import plan_on_dead
+from bothends.engine.handling.transactions.open_calls import describe_failure, give_up
 from bothends.engine.handling.transactions.verdict import Contended, may_be_excused, with_cause
 from bothends.errors import Permanent, StoreUnavailable
 from bothends.stores.connection import PipelineGivenUp
@@ -117,6 +118,13 @@ class FailingMessageIsolator:
             # No user code ran, so the message is not at fault. Treat the failure as an outage, which uses no retry.
             raise StoreUnavailable(f"the outcome of a message cannot be stored: {describe_error(error)}") from error
 
+    def handle_open_calls(self, failures: Sequence[tuple[Delivery, FailureDecision]]) -> None:
+        """Handles a transaction that would have let messages end with an open call. The next one stores their dead letters."""
+        for delivery, failure in failures:
+            give_up(delivery, failure)
+            if delivery.on_dead is not None:  # it was planned for the failure that this one replaces
+                plan_on_dead(self._config, delivery)
+
     def fail_if_run_must_not_repeat(self, delivery: Delivery) -> None:
         """If runs must not repeat, counts a run that has begun and was not committed as failed, whatever has undone it."""
         if not self._config.policy.may_repeat_runs and delivery.begun and delivery.failure is None:
@@ -187,10 +195,13 @@ class FailingMessageIsolator:
             about=delivery.about_run,
         )
         failure = judged(error) if outage is None else outage.applied_to(judged(error), error)
-        # If a ``ctx.once`` call has an unknown outcome, make that the failure. No later run would report it: there is none
-        # after a dead letter, and during an outage the next one may be far off.
-        if (failure.fate == "dead" or outage is not None) and (unknown := list((delivery.unknown or {}).values())):
-            failure = judged(error := with_cause(unknown[0], error))
+        # An open ``ctx.once`` call decides the reason of a dead letter. During an outage, a call that is held is reported at
+        # once, because the next run may be far off.
+        call = None if outage is None else delivery.unknown
+        if failure.fate == "dead" and delivery.calls is not None and not isinstance(error, OutcomeUnknown):
+            call = delivery.calls.find_preventing_failure(is_command=delivery.is_command)
+        if call is not None:
+            failure = judged(error := with_cause(call.as_error(describe_failure(failure.error)), error))
         if failure.fate == "dead" and sentry.active() is not None:
             delivery.error = error
         delivery.charge(failure)

@@ -18,6 +18,7 @@ from bothends.engine.handling.transactions.crash_suspects import CrashSuspects, 
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.gates import AdmissionGate, FailureGate
 from bothends.engine.handling.transactions.hooks import ConsumerPolicy, HandlerTransactionHook
+from bothends.engine.handling.transactions.unstored_results import UnstoredResults
 from bothends.engine.handling.transactions.verdict import StalledConnectionSide
 from bothends.stores import Store
 from bothends.stores.coverage import LostOffsetReplayRange
@@ -117,6 +118,7 @@ class ConsumerRuntime:
     context_extensions: Mapping[str, Callable[[Any], object]] = field(default_factory=dict)
     """The parts of a handler's ``ctx`` that features implement, by name. Each is called with the ``HandlerScope`` of the
     run."""
+    unstored_results: UnstoredResults = field(default_factory=UnstoredResults)
     prepare_thread: Callable[[], None] = lambda: None
     """Called on the thread that creates a runner."""
 

@@ -11,7 +11,7 @@ leaves that part as a smaller crowd, and so on until few enough are left to run 
 
 import json
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, field
 
 from bothends.stores.inbox_types import LAPSES_MAX, UnfinishedHandlerRun
@@ -58,6 +58,9 @@ class CrashSuspects:
         self._by_name: dict[Name, CrashSuspect] = {}
         self._running: dict[int, set[Name]] = {}
         """The suspects of crowds that run now, by their lapses."""
+        self.interrupted: Container[Name] = ()
+        """The messages that had a ``ctx.once`` call in progress when the start markers were read. A stop that cuts off such a
+        call leaves no marker, so the message comes back from the broker as if it were new."""
 
     def __len__(self) -> int:
         return len(self._by_name)

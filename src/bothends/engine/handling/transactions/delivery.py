@@ -15,12 +15,13 @@ from bothends.base.codecs.outbox_rows import sequence_of, unpack_debezium_record
 from bothends.base.codecs.resent import ResentEventHeader, find, hidden
 from bothends.base.events import queue_of
 from bothends.core.begun import history_has_run, history_with_not_sent, history_with_undone_run
-from bothends.core.consuming import DeliveryOutcome, FailureDecision, OutcomeUnknown, fingerprint_of_reason
+from bothends.core.consuming import DeliveryOutcome, FailureDecision, fingerprint_of_reason
 from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import describe_error, quote_error, text_of
 from bothends.core.limits import AppliedLimit
 from bothends.core.message_names import SUBTYPE_LABEL, cause_of_subtype, subtype_of
 from bothends.core.on_dead import OnDeadReport
+from bothends.core.open_calls import MessageCalls, OpenCall
 from bothends.core.redaction import NO_RULES, Redactor
 from bothends.errors import Undecodable
 from bothends.message import Message, Record
@@ -112,8 +113,8 @@ class Delivery(msgspec.Struct, eq=False):
     timeout_excused: bool = False
     """Whether one timeout of this message was not counted as a failed attempt, because the database may have caused it. The
     next one is counted."""
-    unknown: dict[str, OutcomeUnknown] | None = None
-    """The ``ctx.once`` calls of its latest run that an operator must decide on if no other run follows."""
+    calls: MessageCalls | None = None
+    """The message's ``ctx.once`` calls as its latest run knows them. None unless a handler with ``effects=True`` was to run."""
     asked: Sequence[str] = ()
     """The names in ``effects`` of the requests that its latest run has sent with ``ask``."""
     answered: set[str] | None = None
@@ -175,6 +176,15 @@ class Delivery(msgspec.Struct, eq=False):
     @property
     def effects(self) -> bool:
         return self.handler is not None and self.handler.effects and self.decoded is DecodeStatus.RUN
+
+    @property
+    def is_command(self) -> bool:
+        return self.handler is not None and self.handler.event.command
+
+    @property
+    def unknown(self) -> OpenCall | None:
+        """A ``ctx.once`` call of the latest run whose outcome is unknown, and about which only an operator can decide."""
+        return None if self.calls is None else self.calls.find_held()
 
     @property
     def batch(self) -> Hashable | None:

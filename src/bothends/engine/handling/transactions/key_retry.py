@@ -327,8 +327,7 @@ class ParkedKeyRetrier(MessageProcessorBase):
 
     def _write_and_commit(self, part: Sequence[Delivery], writes: _KeyRetryWrites, transaction: str | None) -> Commands[None]:
         """Writes what is pending, updates the key's row, commits, and sets the outcomes."""
-        writes.check_outcomes(part)
-        yield from self.calls.execute_afterwards(writes.write(self.config))
+        yield from self._write_outcomes(part, writes)
         freed = yield from self.calls.execute_afterwards(self._update_key_state(writes))
         yield from self._check_and_commit(transaction, last=True)
         for delivery, outcome in writes.outcomes:
@@ -378,9 +377,12 @@ class ParkedKeyRetrier(MessageProcessorBase):
     def _must_not_run(self, delivery: Delivery) -> Commands[bool]:
         if not self.config.consumer.inbox:
             return False
-        if _was_stored_with_id(delivery) and (yield from find_reused_ids(self.config, [delivery])):
-            return not _list_redriven_dead_letters(delivery)
-        known = yield from self.inbox.known(self.config.number, [delivery.name])
+        read_inbox = partial(self.inbox.known, self.config.number, [delivery.name])
+        known = yield from read_inbox()
+        if _was_stored_with_id(delivery) and known.get(delivery.name) != (InboxMessageState.PARKED.value, delivery.hash):
+            if (yield from find_reused_ids(self.config, [delivery])):
+                return not _list_redriven_dead_letters(delivery)
+            known = yield from read_inbox()  # that check may have set the row back to parked
         state = known[delivery.name].state if delivery.name in known else None
         return state is not None and (state != InboxMessageState.PARKED.value or not _was_stored_with_id(delivery))
 

@@ -12,6 +12,7 @@ from itertools import repeat
 from typing import Any, ClassVar
 
 from bothends.core.consuming import DeliveryOutcome, SwallowedError
+from bothends.core.open_calls import MessageCalls
 from bothends.engine.handling.transactions.blame import FailingMessageIsolator
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, NotBegun, Released, Superseded, commit_with
 from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
@@ -26,11 +27,13 @@ from bothends.engine.handling.transactions.handler_calls import (
 )
 from bothends.engine.handling.transactions.hooks import AfterTransaction
 from bothends.engine.handling.transactions.on_dead import note_unanswered_commit, resume_on_dead
+from bothends.engine.handling.transactions.open_calls import find_forbidden_endings, read_calls, select_ending_with_calls
 from bothends.engine.handling.transactions.pending_writes import PendingOutcomeWrites
 from bothends.engine.handling.transactions.sequences import find_out_of_sequence
 from bothends.engine.handling.transactions.start_marker import StartMarker
 from bothends.engine.handling.transactions.verdict import (
     Contended,
+    EndsWithOpenCall,
     HandlerFailed,
     PipelineFailed,
     UnattributedFailure,
@@ -195,6 +198,10 @@ class MessageProcessorBase(ABC):
             yield ControlCommand.ROLLBACK
             self.blame.handle_unattributed_failure(part, unattributed.error)
             self.discarded_runs.rolled_back("its transaction has failed at its end")
+        except EndsWithOpenCall as ending:
+            yield ControlCommand.ROLLBACK
+            self.blame.handle_open_calls(ending.failures)
+            self.discarded_runs.rolled_back("a message in the same transaction has a call with an unknown outcome")
         except Released as released:
             # Another process has taken this worker for dead and removed its start marker. Normally the messages are given back,
             # but a run that must not repeat must be stored as failed instead.
@@ -246,6 +253,8 @@ class MessageProcessorBase(ABC):
         self.blame.fail_if_begun_elsewhere(head, is_suspect=suspect is not None)
         for hook in self.config.hooks:
             yield from execute_bookkeeping(hook.skip_needless_runs(self.config, part))
+        if self.config.unstored_results.entries:  # before anything reads the message's calls
+            yield from execute_bookkeeping(self.config.unstored_results.store_for(head.name))
         on_dead = self.calls.on_dead = head.on_dead
         # The start marker is needed only if user code will run. With gates it covers only this transaction, because it is
         # deleted before the next wait. Without gates one marker may serve the rest of the batch.
@@ -275,7 +284,7 @@ class MessageProcessorBase(ABC):
 
     def _call_effects_handler(self, delivery: Delivery, *, is_checked: bool) -> Commands[None]:
         """Runs a handler with ``effects=True``, which has no transaction until ``ctx.begin()``, and commits its message. With
-        ``is_checked`` the message is already known to be runnable, and ``_must_not_run`` is skipped."""
+        ``is_checked``, ``_is_first_run`` is already known to be true."""
         yield ControlCommand.FENCE
         # A crash suspect does not wait for other copies, because waiting would delete the start marker with its crash count.
         if self._suspect is None and delivery.handler is not None and not delivery.handler.copies_may_overlap:
@@ -287,7 +296,12 @@ class MessageProcessorBase(ABC):
             is_checked = False  # another copy may have finished since that check
         # Check for a duplicate or a blocked key before the handler runs. Its external calls come before its transaction, and no
         # rollback undoes them.
-        must_not_run = not is_checked and (yield from execute_bookkeeping(self._must_not_run(delivery)))
+        is_first_run = is_checked or (yield from execute_bookkeeping(self._is_first_run(delivery)))
+        must_not_run = not is_first_run and (yield from execute_bookkeeping(self._must_not_run(delivery)))
+        if is_first_run:
+            delivery.calls = MessageCalls()
+        elif not must_not_run:
+            delivery.calls = yield from execute_bookkeeping(read_calls(self.config, delivery))
         if must_not_run or (yield from self._is_out_of_sequence(delivery)):
             yield from self._settle_without_handler(delivery)
             return
@@ -328,6 +342,15 @@ class MessageProcessorBase(ABC):
         return delivery.sequence is not None and bool(
             (yield from execute_bookkeeping(find_out_of_sequence(self.config, [delivery])))
         )
+
+    def _write_outcomes(self, part: Sequence[Delivery], writes: PendingOutcomeWrites) -> Commands[None]:
+        """Checks the outcomes of a transaction's messages, and writes what is pending. Raises EndsWithOpenCall."""
+        writes.check_outcomes(part)
+        if (ending := select_ending_with_calls(self.config, writes.outcomes)) and (
+            failures := (yield from self.calls.execute_afterwards(find_forbidden_endings(self.config, ending)))
+        ):
+            raise EndsWithOpenCall(failures)
+        yield from self.calls.execute_afterwards(writes.write(self.config))
 
     def _check_and_commit(self, transaction: str | None, *, last: bool) -> Commands[None]:
         """Checks that this worker may still commit, then commits. An error here cannot be attributed to one message.
@@ -382,6 +405,11 @@ class MessageProcessorBase(ABC):
 
     def _needs_own_transaction(self, delivery: Delivery) -> bool:
         """Returns whether a parked message must have a transaction of its own."""
+        return False
+
+    def _is_first_run(self, delivery: Delivery) -> Commands[bool]:
+        """Returns True only if the message may run, and no earlier run has left a ``ctx.once`` call. No transaction is open."""
+        yield from ()
         return False
 
     def _check_may_commit(self) -> Commands[None]:

@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
-from bothends.core.consuming import HandlerStuck, HandlerTimeout, SwallowedError
+from bothends.core.consuming import FailureDecision, HandlerStuck, HandlerTimeout, SwallowedError
 from bothends.core.error_texts import describe_error
 from bothends.engine.handling.transactions.commands import Commands, ExtraConnectionFailed, HandlerResult, Released, Superseded
 from bothends.engine.handling.transactions.delivery import Delivery
@@ -88,6 +88,14 @@ class PipelineFailed(NotCommitted):
 
 class UnattributedFailure(NotCommitted):
     """The transaction failed as a whole, at its end. It is not known yet which of its messages is at fault."""
+
+
+class EndsWithOpenCall(Exception):
+    """The transaction would have let messages end although one of their ``ctx.once`` calls is open. ``failures`` has what must
+    be stored for each of them instead."""
+
+    def __init__(self, failures: Sequence[tuple[Delivery, FailureDecision]]) -> None:
+        self.failures = failures
 
 
 def verdict(

@@ -1,0 +1,27 @@
+"""Encodes what the function of a ``ctx.once`` call has added to its handler's transaction, for the column ``effects.outputs``.
+
+A later run gets the call's stored result without calling the function, so it adds these outputs in the function's place. They
+are stored as JSON, under the names of the fields here and in ``OutboxRow``, which therefore must not change.
+"""
+
+import msgspec
+
+from bothends.base.codecs.outbox_rows import OutboxRow
+
+
+class CallOutputs(msgspec.Struct, omit_defaults=True):
+    """The events, the reply and the other writes that the function of one ``ctx.once`` call has left for the commit."""
+
+    events: list[tuple[int, OutboxRow]] = []
+    """Each event with its position among the run's events, from which its id was derived."""
+    reply: OutboxRow | None = None
+    postponed_writes: list[bytes] = []
+    """What the consumer's ORM adapter writes once the transaction has begun, in its own encoding."""
+
+
+def encode_outputs(outputs: CallOutputs) -> bytes | None:
+    return msgspec.json.encode(outputs) if outputs.events or outputs.reply or outputs.postponed_writes else None
+
+
+def decode_outputs(stored: bytes | None) -> CallOutputs:
+    return CallOutputs() if stored is None else msgspec.json.decode(stored, type=CallOutputs)

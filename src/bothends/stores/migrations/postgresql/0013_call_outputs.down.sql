@@ -1,0 +1,1 @@
+alter table {s}.effects drop column outputs;

@@ -1,0 +1,1 @@
+alter table bothends_effects drop column outputs;

@@ -1,0 +1,162 @@
+"""The result of a ``ctx.once`` call is never thrown away, and neither is what its function has added to the transaction."""
+
+import asyncio
+import threading
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+
+from bothends import Retry, Transient
+from bothends.base.codecs.call_outputs import decode_outputs
+from bothends.brokers.memory import MemoryBroker
+from bothends.errors import StoreUnavailable
+from bothends.stores.steps import Sql
+from tests.engine.worker.calling import Provider, Shop
+from tests.engine.worker.conftest import TOPIC, Booked
+from tests.engine.worker.test_handlers_settings import POSTGRESQL
+from tests.engine.worker.test_open_calls import HANDLED
+from tests.engine.worker.working import move_loop_clock, publish, time_out, working
+from tests.waiting import HANG_S, until
+
+
+@pytest.fixture(params=[False, True], ids=["plain", "coroutine"])
+def shop(request, desk):
+    return Shop(desk, request.param)
+
+
+def published(desk):
+    rows = desk.sql(
+        f"select key, id from {desk.table('outbox')} where source = :source order by seq", source=desk.service.source
+    )
+    return [(bytes(key).decode(), id) for key, id in rows]
+
+
+@pytest.mark.parametrize("retry_emits_first", [False, True])
+@pytest.mark.parametrize("on_a_thread", [False, True])
+def test_events_of_the_function_are_added_again_under_their_ids(shop, on_a_thread, retry_emits_first):
+    ids = {}
+
+    def script(ctx):
+        def emit(name):
+            ids.setdefault(name, []).append(ctx.emit(Booked(name)))
+
+        def buy(key):
+            if on_a_thread:
+                with ThreadPoolExecutor(1) as pool:
+                    pool.submit(emit, "inside").result()
+            else:
+                emit("inside")
+            return "label"
+
+        if retry_emits_first and ctx.attempt == 2:
+            emit("before")
+        yield shop.once(ctx, "label", buy)
+        emit("after")
+        if ctx.attempt == 1:
+            raise Transient("a later step fails")
+
+    shop.declare(script)
+    shop.deliver()
+    shop.retry()
+    names = ["before"] * retry_emits_first + ["inside", "after"]
+    assert published(shop.desk) == [(name, ids[name][-1]) for name in names]
+    assert (len(ids["inside"]), len({id for _, id in published(shop.desk)})) == (1, len(names))
+    assert (ids["after"][0] == ids["after"][1]) != retry_emits_first
+
+
+@pytest.mark.parametrize("replies_itself", [False, True])
+def test_the_reply_of_the_function_is_added_again(shop, replies_itself):
+    def script(ctx):
+        yield shop.once(ctx, "charge", lambda key: ctx.reply(Booked("inside")) or "receipt")
+        if ctx.attempt == 1:
+            raise Transient("a later step fails")
+        if replies_itself:
+            ctx.reply(Booked("outside"))
+
+    shop.declare(script, as_command=True)
+    shop.deliver()
+    shop.retry()
+    [(reply,)] = shop.desk.rows("result", "inbox")
+    assert (b"outside" if replies_itself else b"inside") in bytes(reply or b"")
+
+
+def test_stored_outputs_stay_readable():
+    stored = (
+        b'{"events":[[2,{"id":"e","source":"shop","type":"t","topic":"p","key":"aw==","body":"e30=","content_type":null,'
+        b'"time":"2027-01-01T00:00:00Z","version":1,"attributes":{},"headers":[["h","dg=="]],"deliver_at":null,"delay_s":1.5,'
+        b'"strict":false,"given_id":false}]],"postponed_writes":["W10="]}'
+    )
+    outputs = decode_outputs(stored)
+    [(ordinal, row)] = outputs.events
+    assert (ordinal, row.key, row.headers, row.delay_s, outputs.postponed_writes) == (2, b"k", [("h", b"v")], 1.5, [b"[]"])
+
+
+@POSTGRESQL
+@pytest.mark.parametrize("row_is_lost", [False, True], ids=["restart", "failover to a standby that lags"])
+def test_a_result_is_stored_on_a_new_connection(shop, row_is_lost):
+    desk, provider = shop.desk, Provider("receipt")
+
+    def charge(key):
+        desk.sql(
+            "select pg_terminate_backend(pid, 60000) from pg_stat_activity where application_name like :name",
+            name=f"%{desk.consumer.name}%",
+        )
+        if row_is_lost:
+            desk.connection.execute(Sql(f"delete from {desk.table('effects')}", rows=False))
+        return provider(key)
+
+    def script(ctx):
+        yield shop.once(ctx, "charge", charge)
+
+    shop.declare(script)
+    record = desk.record("1")
+    with pytest.raises(StoreUnavailable):
+        shop.deliver(record)
+    shop.deliver(record)
+    assert (shop.ending(), len(provider.keys), desk.rows("state", "inbox")) == (HANDLED, 1, [("p",)])
+
+
+@pytest.fixture
+def broker(desk):
+    with closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:
+        broker.create_topic(TOPIC, 1)
+        publish(broker, desk, [("1", "a")])
+        yield broker
+
+
+def test_a_result_that_a_thread_gets_after_its_timeout_is_stored(desk, broker):
+    began, answered = threading.Event(), threading.Event()
+
+    def charge(key):
+        began.set()
+        assert answered.wait(HANG_S)
+        return "receipt"
+
+    desk.declare(lambda _, ctx: ctx.once("charge", charge, result=str), effects=True, retry=Retry(attempts=1), concurrency=2)
+    with working(desk, broker) as worker:
+        assert began.wait(HANG_S)
+        time_out(worker)
+        until(lambda: worker._slots.abandoned_threads.by_slot)
+        answered.set()
+        until(lambda: desk.rows("reason", "dead_letters") and not worker._slots.abandoned_threads.by_slot)
+    assert [(state, bytes(result or b"")) for state, result in desk.rows("state, result", "effects")] == [
+        ("completed", b'"receipt"')
+    ]
+
+
+def test_a_result_that_a_coroutine_gets_after_its_timeout_is_stored(desk):
+    async def charge(key):
+        move_loop_clock(3600)  # as if it had blocked the loop for so long
+        await asyncio.sleep(0)  # the timeout is now due, and cancels the next await
+        return "receipt"
+
+    async def handler(_, ctx):
+        await ctx.once("charge", charge, result=str)
+
+    shop = Shop(desk, is_async=True)
+    shop.desk.declare(handler, effects=True)
+    shop.deliver()
+    shop.retry()
+    assert (shop.ending(), shop.desk.rows("state, runs", "effects")) == (HANDLED, [("completed", 1)])
