@@ -242,6 +242,21 @@ def test_an_outage_of_all_tenants_uses_up_the_limits_of_only_a_few(desk):
     assert sorted(desk.effects()) == list("vwxyz")
 
 
+@pytest.mark.parametrize("by", [lambda event: event.order[0], lambda event: event.order if event.order == "X" else None])
+def test_the_retry_after_of_some_tenants_is_not_the_wait_of_another(desk, by):
+    """The probes must pass messages of tenants over their quota at both ends of the wait queue."""
+    shop = Shop(desk, lambda event, ctx: shop.call(ctx.message.id, retry_after=3_600), limit=Limit("quota", running=5, by=by))
+    ids = [tenant + number for number in "123" for tenant in "abcde"]
+    shop.is_down = False
+    shop.poisoned = set(ids)
+    with closing(desk.runner(shop.config)) as runner:
+        for id in [*ids[:10], "X", *ids[10:]]:
+            desk.deliver(desk.record(id, id), runner=runner)
+    assert shop.calls == ids[:TRIP_KEYS], "the handler's circuit is open"
+    shop.wait(1, times=15)
+    assert sorted(shop.calls) == ["X", *sorted(ids)], "and no message is tried twice"
+
+
 def test_health_sees_a_message_whose_first_delay_is_long(desk):
     shop = Shop(desk, lambda event, ctx: shop.call(ctx.message.id, retry_after=600))
     shop.is_down = False

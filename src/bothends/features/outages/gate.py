@@ -136,12 +136,14 @@ class OutageGate(FailureGate):
         key = digest_of(delivery.queue)
         failed = OutageFailedRun(key, unavailability.system, unavailability.retry_after_s, is_costly=bool(delivery.unknown))
         own_circuit, *shared = _name_circuits(config.consumer, delivery)
+        # A message without a ``by`` value has no circuit but the shared one.
+        failed = failed._replace(is_one_of_many=not shared and _has_shared_circuit(config.consumer, delivery))
         yield from _as_bookkeeping(self._store_failure(config, own_circuit, failed, delay_s))
         # The handler's shared circuit counts ``by`` values instead of keys, so that a single tenant cannot open it.
         for name in shared:
             is_probe = _find_open_circuit(delivery)[0] == name
             counted = failed if is_probe else failed._replace(key=digest_of(OrderingKey("", True, own_circuit.encode())))
-            yield from _as_bookkeeping(self._store_failure(config, name, counted, delay_s))
+            yield from _as_bookkeeping(self._store_failure(config, name, counted._replace(is_one_of_many=True), delay_s))
         return OutageFailure(replace(retry, permanent=()), wait, is_excused, delay_s)
 
     def _store_failure(self, config: ConsumerRuntimeView, name: str, failed: OutageFailedRun, delay_s: float) -> Steps[None]:
@@ -262,9 +264,17 @@ def _name_circuits(consumer: Consumer, delivery: Delivery) -> Sequence[str]:
         assert delivery.handler is not None
         handler = message_name(delivery.message)
         own_circuit = rules.circuit_name(handler, find_circuit_use(consumer, delivery))
-        is_alone = own_circuit == handler or (delivery.handler.retry or consumer.retry).by is not None
+        is_alone = own_circuit == handler or not _has_shared_circuit(consumer, delivery)
         delivery.circuit_names = (own_circuit,) if is_alone else (own_circuit, handler)
     return delivery.circuit_names
+
+
+def _has_shared_circuit(consumer: Consumer, delivery: Delivery) -> bool:
+    """Returns whether the circuit of the message's handler covers all values of a limit's ``by``."""
+    handler = delivery.handler
+    assert handler is not None
+    limits = (*handler.limits, *consumer.limits)
+    return (handler.retry or consumer.retry).by is None and any(limit.by is not None for limit in limits)
 
 
 def _find_open_circuit(delivery: Delivery) -> tuple[str, CircuitBreakerRecord | None]:

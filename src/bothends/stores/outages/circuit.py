@@ -63,6 +63,8 @@ class OutageFailedRun(NamedTuple):
     retry_after_s: float = 0.0
     is_costly: bool = False
     """Whether the run left an unknown outcome for a person to resolve. Any further call may do the same."""
+    is_one_of_many: bool = False
+    """Whether the circuit also covers other values of ``by``, to which ``retry_after_s`` does not apply."""
 
 
 class CircuitBreakerRecord(NamedTuple):
@@ -133,11 +135,15 @@ def after_failure(
         return updated if circuit.is_tripped else updated._replace(next_s=max(circuit.next_s, now_s + delay_s))
     probes = circuit.probes + 1 if circuit.is_open else 0
     pause_s = (_COSTLY_PROBE_PAUSES if failed.is_costly else _PROBE_PAUSES).after(probes + 1)
-    hold_from_s = now_s + max(0.0, failed.retry_after_s - HOLD_S)
+    retry_after_s = 0.0 if failed.is_one_of_many else failed.retry_after_s
+    # One tenant may only have used up its quota. Growing pauses would make the others wait behind each of its messages.
+    if failed.is_one_of_many and failed.retry_after_s and not failed.is_costly:
+        pause_s = _STEP_S
+    hold_from_s = now_s + max(0.0, retry_after_s - HOLD_S)
     return updated._replace(
         state=CircuitState.OPEN,
         held_since_s=circuit.held_since_s if circuit.is_open or has_untried else hold_from_s,
-        next_s=now_s + max(pause_s, failed.retry_after_s),
+        next_s=now_s + max(pause_s, retry_after_s),
         probes=probes,
         probe="",
         pace=0,
