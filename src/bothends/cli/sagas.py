@@ -116,7 +116,8 @@ def resolve(
     """Record the outcome of a step that will never get a reply.
 
     The saga gives up on the step, and compensates it if you pass --done. If the saga is waiting for a compensation, carry out
-    the compensation manually and pass --done.
+    the compensation manually and pass --done. If the step is reported as late_success, reverse or accept its effect and pass
+    --done.
     """
     with console(app_) as app_console:
         instances = SagaInstanceAdmin(app_console, saga)

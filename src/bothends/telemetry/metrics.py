@@ -142,7 +142,7 @@ OF_DATABASES = {
         "gauge", "consumer", "Age of the oldest open dead letter that is not on hold."
     ),
     "sagas_open": MetricDefinition(
-        "gauge", "consumer", "Open saga instances, which a message can still change, counted up to 10,000."
+        "gauge", "consumer", "Open saga instances, which a message or an operator can still change, counted up to 10,000."
     ),
     "sagas_overdue": MetricDefinition(
         "gauge", "consumer", "Saga instances with a deadline that has not been handled five minutes after it was due."

@@ -129,7 +129,7 @@ class SagaInstanceAdmin:
 
     def _resolve(self, key: str, name: str, actor: AuditActor, is_done: bool) -> Steps[str]:
         row = yield from self._find(key, lock=True)
-        steps = {_name_awaited(step): step for step in row.record.instance.steps if step.is_unsettled}
+        steps = {_name_awaited(step): step for step in row.record.instance.steps if step.is_unsettled or step.trouble}
         if name not in steps:
             raise OperatorTargetNotFound(
                 f"{key!r} is not waiting for an answer to {name!r}; it waits for: {', '.join(steps) or 'none'}"
@@ -139,9 +139,15 @@ class SagaInstanceAdmin:
             raise OperatorCommandRefused(
                 "a compensation cannot be skipped; redrive its dead letter, or do it by hand and give --done"
             )
+        if steps[name].status == "done" and not is_done:
+            raise OperatorCommandRefused(
+                f"the receiver has carried out {name!r}; reverse or accept its effect, and then give --done"
+            )
         detail = {"step": name, "done": is_done}
         yield from audit(self._admin, actor, "sagas resolve", f"instance {row.id} of {self.name}", detail)
-        signal = IncomingStepReplySignal(steps[name], CARRIED_OUT if is_done else NOT_CARRIED_OUT, is_of_undo)
+        signal = IncomingStepReplySignal(
+            steps[name], CARRIED_OUT if is_done else NOT_CARRIED_OUT, is_of_undo, is_by_operator=True
+        )
         return (yield from self._apply(row, signal))
 
     def _apply(self, row: SagaRow, signal: Signal) -> Steps[str]:

@@ -160,7 +160,7 @@ class _SagaStateExplorer:
         state = instance.state if visit.before is None and instance.stage == "running" else None
         if state is not None and (unknown := find_unknown_fields(state, self._saga.state)):
             self._report("raises", f"the state's class lacks the stored {', '.join(unknown)}; write an upcaster", visit)
-        elif instance.is_closed:
+        elif instance.is_settled:
             self._judge_end(visit)
         elif (why := self._explain_stuck_state(visit.node)) is not None:
             self._report("never_ends", why, visit)

@@ -16,6 +16,10 @@ _TROUBLES = {
         "redrive the receiver's dead letter, or discard it, compensate by hand and resolve the step",
     ),
     "outcome_unknown": ("a step's outcome is unknown", "decide on the receiver's dead letter, and redrive it"),
+    "late_success": (
+        "a step without a compensation has succeeded, although the saga has aborted",
+        "reverse or accept the step's effect, and resolve the step with --done",
+    ),
     "step_failed": (
         "a failed command may have partly taken effect",
         "redrive it, or find out what happened and resolve the step",

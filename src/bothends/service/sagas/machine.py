@@ -13,7 +13,13 @@ from bothends.base.events import EventType, describe
 from bothends.core.on_dead import DOUBTFUL_REASONS
 from bothends.errors import ConfigError, NotAwaited, Permanent, Undecodable
 from bothends.service.sagas.definition import AbortRequested, SagaDefinition, StepFailed, TimedOut
-from bothends.service.sagas.saga_context import OutgoingSagaMessage, SagaContext, SagaStateChange, SagaStepLookupTable
+from bothends.service.sagas.saga_context import (
+    OutgoingSagaMessage,
+    SagaContext,
+    SagaStateChange,
+    SagaStepLookupTable,
+    note_late_success,
+)
 from bothends.service.sagas.values import pack_state, pack_value, unpack, unpack_state
 from bothends.stores.sagas.instance import EncodedSagaValue, SagaInstanceState, SagaStepRecord
 
@@ -38,6 +44,7 @@ class IncomingStepReplySignal(NamedTuple):
     step: SagaStepRecord
     value: object
     is_of_undo: bool = False
+    is_by_operator: bool = False
 
 
 class SagaDeadlineSignal(NamedTuple):
@@ -67,7 +74,7 @@ def advance(
         case SagaEventSignal(value):
             _take_event(saga, change, value)
             change.what = describe(type(value)).type
-        case IncomingStepReplySignal(step, value, is_of_undo):
+        case IncomingStepReplySignal(step, value, is_of_undo, is_by_operator):
             change.step = step.name
             prefix = "undo of " if is_of_undo else ""
             change.what = f"{prefix}{step.name}: {_describe_answer(value)}"
@@ -75,6 +82,8 @@ def advance(
                 _take_answer_to_undo(saga, change, step, value)
             else:
                 _take_answer(saga, change, step, value)
+                if instance.stage == "aborted":
+                    _track_late_success(change, step, is_by_operator)
         case SagaDeadlineSignal(name):
             _time_out(saga, change, name)
         case AbortRequested():
@@ -159,6 +168,16 @@ def _take_answer(saga: SagaDefinition, change: SagaStateChange, step: SagaStepRe
         change.update_step(step, status="done" if _is_carried_out(saga, step.command.type, answer) else "refused", trouble=None)
         if step.is_awaited:
             _dispatch(saga, change, answer)
+
+
+def _track_late_success(change: SagaStateChange, before: SagaStepRecord, is_by_operator: bool) -> None:
+    """Marks a step that has succeeded after its instance's abort, or clears the mark if an operator knows of the success.
+    ``before`` is the step as it was before the answer."""
+    step = change.instance.steps[change.index.places[before.name]]
+    if is_by_operator:
+        change.update_step(step, trouble=None)
+    elif before.status != "done":
+        change.update_step(step, trouble=note_late_success(step).trouble)
 
 
 def _take_answer_to_undo(saga: SagaDefinition, change: SagaStateChange, step: SagaStepRecord, answer: object) -> None:

@@ -23,8 +23,8 @@ from bothends.stores.sagas.instance import EncodedSagaValue, SagaEventWait, Saga
 S = TypeVar("S", default=Any)
 STEPS_MAX = 1_000
 _NEVER = timedelta(days=36_500)
-"""The withdrawal time that is sent for a step with an undo and no deadline. It makes the receiver record each run, so that the
-step cannot be dropped after a run."""
+"""The withdrawal time that is sent for a step that has an undo and is never withdrawn. It makes the receiver record each run, so
+that the step cannot be dropped after a run."""
 
 
 class OutgoingSagaMessage(NamedTuple):
@@ -37,6 +37,12 @@ class OutgoingSagaMessage(NamedTuple):
     """What an emitted event's id is derived from (ADR 79). If empty, the id is derived from the incoming message."""
     withdraw_in_s: float | None = None
     """Seconds after which the receiver may withdraw a step."""
+
+
+def note_late_success(step: SagaStepRecord) -> SagaStepRecord:
+    """Returns a step of an aborted instance, marked for an operator if it is done and has no undo. The step must have been given
+    up before its result arrived: a handler that aborts after it has received the success has decided."""
+    return replace(step, trouble="late_success") if step.status == "done" and step.undo is None else step
 
 
 @dataclass(slots=True)
@@ -83,7 +89,10 @@ class SagaStateChange:
         self.update(steps=(*steps[:place], changed, *steps[place + 1 :]))
 
     def abort(self) -> None:
-        self.update(stage="aborted", waits=(), steps=tuple(replace(step, is_given_up=True) for step in self.instance.steps))
+        steps = (
+            note_late_success(step) if step.is_given_up else replace(step, is_given_up=True) for step in self.instance.steps
+        )
+        self.update(stage="aborted", waits=(), steps=tuple(steps))
         self.index = SagaStepLookupTable(self.instance.steps)
 
     def refuse_late_start(self, saga: SagaDefinition, why: str) -> Permanent:
@@ -123,15 +132,17 @@ class SagaContext(Generic[S]):
         events = [self._saga.event_of(type) for wait in instance.waits for type in wait.types]
         return frozenset(declared.cls for declared in commands + events)
 
-    def send(self, command: object, *, undo: object, within: timedelta | None = None) -> None:
+    def send(self, command: object, *, undo: object, within: timedelta | None = None, withdraw: bool | None = None) -> None:
         """Starts a step by sending a command. The saga's handlers receive one result for the step: a reply, ``StepFailed`` or
         ``TimedOut``.
 
         Args:
             command: An instance of a class that was declared with ``Saga.step``.
-            undo: The compensating command. None means that the step needs no compensation.
-            within: The time allowed for the reply, above 0 and at most a hundred years. By default there is no deadline. If a
-                step with a compensation has not started by the deadline, its receiver withdraws the step.
+            undo: The compensating command. None means that the step has no compensation. If such a step succeeds after the
+                instance has aborted, ``bothends health`` reports it.
+            within: The time allowed for the reply, above 0 and at most a hundred years. By default there is no deadline.
+            withdraw: Whether the receiver withdraws the step if it has not started by the deadline. By default, only a step
+                with a compensation is withdrawn. True requires ``within``.
 
         Raises:
             ConfigError: If an argument is invalid, or if a possible result has no handler.
@@ -148,6 +159,8 @@ class SagaContext(Generic[S]):
             raise ConfigError(
                 f"undo={type(undo).__qualname__} is an event, and events have no replies; declare it with @command"
             )
+        if withdraw and within is None:
+            raise ConfigError("withdraw=True needs a deadline; pass within= too")
         steps = change.instance.steps
         if len(steps) >= STEPS_MAX:
             raise ConfigError(
@@ -157,7 +170,9 @@ class SagaContext(Generic[S]):
         step = SagaStepRecord(name, packed, packed_undo, since_s=change.now_s, due_s=self._due_s(within))
         change.index.add(len(steps), step)
         change.update(steps=(*steps, step))
-        withdraw_in_s = None if undo is None else (within or _NEVER).total_seconds()
+        withdraw_in_s = None if undo is None else _NEVER.total_seconds()
+        if within is not None and (undo is not None if withdraw is None else withdraw):
+            withdraw_in_s = within.total_seconds()
         change.outgoing.append(OutgoingSagaMessage("do", packed, name, withdraw_in_s=withdraw_in_s))
 
     def expect(self, event: type[Any], *others: type[Any], within: timedelta | None = None) -> None:
@@ -216,7 +231,8 @@ class SagaContext(Generic[S]):
 
     def abort(self, *events: object) -> None:
         """Ends the saga instance, publishes ``events`` immediately, and compensates the completed steps. Compensations run one
-        at a time, starting with the newest step. A step that succeeds after the abort is compensated too."""
+        at a time, starting with the newest step. A step that succeeds after the abort is compensated too, or is reported by
+        ``bothends health`` if it has no compensation."""
         change = self._require_running("abort")
         self._emit(events, "aborted")
         change.abort()

@@ -5,6 +5,9 @@
      ▼   ╲    │ redriven                     whichever of the two came first.
   refused ◀─ failed
 
+A step without an undo has the trouble ``late_success`` if it is done, its instance has aborted, and no handler has received
+its success. Only an operator clears that.
+
 These forms are stored as MessagePack. A row that has a new field or value needs a higher ``format``, so that workers of earlier
 releases leave it alone. Times are seconds since the instance's first message.
 """
@@ -20,7 +23,7 @@ OVERDUE_S = 300.0
 """Seconds after which a deadline that has not fired is reported."""
 PATIENCE_S = 3_600.0
 """Seconds after which a missing start is reported, or a missing answer that has no deadline."""
-Trouble = Literal["undo_failed", "outcome_unknown", "step_failed", "unanswered", "overdue", "idle", "unstarted"]
+Trouble = Literal["undo_failed", "outcome_unknown", "late_success", "step_failed", "unanswered", "overdue", "idle", "unstarted"]
 
 
 class EncodedSagaValue(Struct, frozen=True, omit_defaults=True, cache_hash=True, gc=False):
@@ -48,7 +51,7 @@ class SagaStepRecord(Struct, frozen=True, omit_defaults=True, cache_hash=True, g
     since_s: float = 0.0
     """When the command or its undo was sent, or when it timed out."""
     due_s: float | None = None
-    trouble: Literal["undo_failed", "outcome_unknown"] | None = None
+    trouble: Literal["undo_failed", "outcome_unknown", "late_success"] | None = None
 
     @property
     def is_awaited(self) -> bool:
@@ -111,9 +114,14 @@ class SagaInstanceState(Struct, frozen=True, omit_defaults=True):
         return ", ".join(sorted(set(self.awaited))) or self.status
 
     @property
-    def is_closed(self) -> bool:
+    def is_settled(self) -> bool:
         """Whether the saga instance has ended and all its steps are settled, so that no message can change it any more."""
         return self.stage in ("finished", "aborted") and not any(step.is_unsettled for step in self.steps)
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether the saga instance is settled and needs no operator, so that it may be purged."""
+        return self.is_settled and not any(step.trouble for step in self.steps)
 
     def deadlines(self) -> list[tuple[float, str]]:
         """Returns the time and the name of each deadline, the earliest first."""

@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from bothends.errors import ConfigError, InvalidEvent
 from bothends.stores.common.parked_messages import MESSAGE
@@ -53,6 +54,21 @@ class _SagaColumnValues(NamedTuple):
 
 _decode = msgspec.msgpack.Decoder(SagaRecord).decode
 _NEW = msgspec.msgpack.encode(SagaRecord())
+_LATE_SUCCESS = ("done", "late_success")
+_STORED_LATE_SUCCESS = ("failed", "undo_failed")
+"""The status and trouble with which a late success is stored. No other step has this pair. Releases up to 0.4.0 can read it, and
+report the instance and leave it open. With a higher format, their workers could not send the instance's other undos."""
+
+
+def _translate_steps(record: SagaRecord, old: tuple[str, str], new: tuple[str, str]) -> SagaRecord:
+    """Returns ``record`` with the status and trouble ``new`` in the steps that have ``old``."""
+    if record.instance.stage != "aborted":
+        return record
+    steps = tuple(
+        replace(step, status=new[0], trouble=new[1]) if (step.status, step.trouble) == old else step
+        for step in record.instance.steps
+    )
+    return replace(record, instance=replace(record.instance, steps=steps))
 
 
 def row_of(values: Sequence[Any]) -> SagaRow:
@@ -62,7 +78,8 @@ def row_of(values: Sequence[Any]) -> SagaRow:
     if format > _FORMAT:
         raise ConfigError(f"a newer release of bothends has stored the instance {id}; use that release")
     try:
-        return SagaRow(consumer, bytes(key).decode(), id, _decode(record), float(started_s), float(age_s))
+        decoded = _translate_steps(_decode(record), _STORED_LATE_SUCCESS, _LATE_SUCCESS)
+        return SagaRow(consumer, bytes(key).decode(), id, decoded, float(started_s), float(age_s))
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise ConfigError(
             f"the row with the id {id} in the table sagas is damaged; restore the row from a backup, or resolve the "
@@ -116,7 +133,7 @@ def _write(texts: SqlBuilder, rows: Sequence[tuple[Any, ...]]) -> Steps[None]:
 
 def _saved_of(row: SagaRow) -> _SagaColumnValues:
     instance = row.record.instance
-    record = msgspec.msgpack.encode(row.record)
+    record = msgspec.msgpack.encode(_translate_steps(row.record, _LATE_SUCCESS, _STORED_LATE_SUCCESS))
     if len(record) > _RECORD_BYTES_MAX and instance.stage in ("unstarted", "running"):
         raise InvalidEvent(
             f"the instance has {len(record)} bytes, the limit is {_RECORD_BYTES_MAX}; send references to large content"
