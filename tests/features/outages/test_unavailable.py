@@ -242,7 +242,11 @@ def test_an_outage_of_all_tenants_uses_up_the_limits_of_only_a_few(desk):
     assert sorted(desk.effects()) == list("vwxyz")
 
 
-@pytest.mark.parametrize("by", [lambda event: event.order[0], lambda event: event.order if event.order == "X" else None])
+@pytest.mark.parametrize(
+    "by",
+    [lambda event: event.order[0], lambda event: event.order if event.order == "X" else None],
+    ids=["with_values", "without_values"],
+)
 def test_the_retry_after_of_some_tenants_is_not_the_wait_of_another(desk, by):
     """The probes must pass messages of tenants over their quota at both ends of the wait queue."""
     shop = Shop(desk, lambda event, ctx: shop.call(ctx.message.id, retry_after=3_600), limit=Limit("quota", running=5, by=by))
