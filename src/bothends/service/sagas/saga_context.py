@@ -23,8 +23,8 @@ from bothends.stores.sagas.instance import EncodedSagaValue, SagaEventWait, Saga
 S = TypeVar("S", default=Any)
 STEPS_MAX = 1_000
 _NEVER = timedelta(days=36_500)
-"""The withdrawal time that is sent for a step that has an undo and is never withdrawn. It makes the receiver record each run, so
-that the step cannot be dropped after a run."""
+"""The withdrawal time that is sent for a step that has an undo and is never withdrawn. It makes the receiver record each run,
+so that the step cannot be dropped after a run."""
 
 
 class OutgoingSagaMessage(NamedTuple):
@@ -40,8 +40,8 @@ class OutgoingSagaMessage(NamedTuple):
 
 
 def note_late_success(step: SagaStepRecord) -> SagaStepRecord:
-    """Returns a step of an aborted instance, marked for an operator if it is done and has no undo. The step must have been given
-    up before its result arrived: a handler that aborts after it has received the success has decided."""
+    """Returns a step of an aborted instance, marked for an operator if it is done and has no undo. The step must have been
+    given up before its result arrived: a handler that aborts after it has received the success has decided."""
     return replace(step, trouble="late_success") if step.status == "done" and step.undo is None else step
 
 
