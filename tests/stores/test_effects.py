@@ -129,7 +129,7 @@ class Steps:
     def execute(self, wanted: Any) -> Any:
         if isinstance(wanted, Sql):
             return self._connection.execute(wanted)
-        return threading.Event().wait(wanted.seconds) if isinstance(wanted, SleepCommand) else wanted()
+        return threading.Event().wait(wanted.seconds) if isinstance(wanted, SleepCommand) else wanted.call()
 
 
 def once(

@@ -196,8 +196,8 @@ def _manifest_queue_risks(console: AdminSession, consumer: Consumer) -> Iterator
 
 
 def _stop_timeout_risks(consumer: Consumer, stop_timeout_s: float) -> Iterator[ConfigurationRisk]:
-    """Yields a warning if a handler or task with external effects may run longer than ``stop_timeout_s``. A task's default timeout
-    is ignored, since an interrupted task only runs again."""
+    """Yields a warning if a handler or task with external effects may run longer than ``stop_timeout_s``. A task's default
+    timeout is ignored, since an interrupted task only runs again."""
     has_effects = any(handler.effects for handler in consumer.handlers.values())
     tasks = [variant for handler in consumer.handlers.values() for variant in handler.variants]
     longest_s = max((task.timeout_s or 0.0 for task in tasks if task.effects and task.timeout_s != TASK_TIMEOUT_S), default=0.0)

@@ -471,7 +471,7 @@ def test_a_crash_within_an_outside_call_rules_it_out(desk: Desk) -> None:
 
     failures = declare(desk, handler, effects=True)
     count_deaths(desk)
-    assert (reports(desk), failures) == ([("worker_lost", "skipped", "the external call 'charge' may have happened")], [])
+    assert (reports(desk), failures) == ([("outcome_unknown", "skipped", "the external call 'charge' may have happened")], [])
 
 
 def test_it_is_called_once_an_operator_has_ruled_the_outside_call_out(desk: Desk) -> None:

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from bothends.stores.rows import ExternalCallPrimaryKey, ExternalCallRow
+from bothends.stores.rows import ExternalCallPrimaryKey, ExternalCallRow, OrderingKey
 from bothends.testing.conformance.bench import LEASE_S, StoreConformanceBase, Work
 from bothends.testing.conformance.members import until
 
@@ -30,7 +30,7 @@ class ExternalEffectConformance(StoreConformanceBase):
         assert self.start(other, worker="w2") is None
         row = self.read(other)
         assert row is not None
-        assert row == ExternalCallRow("in_progress", "k1", None, "", 1, True, row.left_s)
+        assert row == ExternalCallRow("in_progress", "k1", None, "", 1, True, row.left_s, None, row.age_s)
         assert LEASE_S / 2 < row.left_s < LEASE_S + 1
         for others in (
             CHARGE._replace(consumer=2),
@@ -108,3 +108,21 @@ class ExternalEffectConformance(StoreConformanceBase):
         row = self.read(work)
         assert row is not None
         assert row.state == "completed"
+
+    def test_open_calls_and_outputs_are_found(self, work: Work) -> None:
+        """Fails: a message ends although its card may have been charged, or a retry loses the events of a completed call."""
+        effects, name, key = work.store.effects, ("shop", "m1"), OrderingKey("orders", True, b"k")
+        assert work.do(effects.is_first_run(1, name, key))
+        self.start(work)
+        self.start(work, label := CHARGE._replace(name="label"))
+        assert work.do(effects.complete(label, result=b"1", outputs=b"{}"))
+        assert not work.do(effects.is_first_run(1, name, key))
+        assert (work.do(effects.in_progress(1)), work.do(effects.in_progress(2))) == ({name}, set())
+
+        work.do(effects.mark_unknown(CHARGE, runs=2, error="of another attempt"))
+        work.do(effects.mark_unknown(CHARGE, runs=1, error="no answer"))
+        work.do(effects.mark_unknown(label, runs=1, error="too late"))
+        found = [(call.name, call.is_open, call.error, call.outputs) for call in work.do(effects.of_messages(1, [name]))]
+        assert found == [("charge", True, "no answer", None), ("label", False, "", b"{}")]
+        assert work.do(effects.of_messages(1, [("other", "m1")])) == []
+        assert work.do(effects.in_progress(1)) == set()
