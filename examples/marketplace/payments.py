@@ -1,6 +1,7 @@
 """Payments: charges an outside gateway once for each order, and gives the money back when the saga says so."""
 
 import os
+from datetime import timedelta
 
 import httpx
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
@@ -8,6 +9,8 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sess
 from bothends import Context, Retry, Service
 
 from .events import AuthorizeCard, CardDecided, Charge, PaymentConfirmed, PaymentDeclined, PaymentRefunded, Refund
+
+KEY_LIFETIME = timedelta(hours=23)  # the gateway forgets an idempotency key after a day
 
 GATEWAY = os.environ.get("GATEWAY_URL", "http://localhost:8001")
 CARD_LIMIT = 5000  # cents
@@ -44,8 +47,10 @@ def charge(request: Charge, ctx: Context[Session]) -> None:
                 raise
             return ""  # a declined card is an answer, and no failure
 
-    # The gateway honours the key, so after a crash the call may simply be repeated.
-    receipt = ctx.once("charge", call, key=f"charge-{request.order_id}", result=str, if_unknown="repeat")
+    # The gateway honours the key, so after a crash the call may be repeated while the gateway still knows it.
+    receipt = ctx.once(
+        "charge", call, key=f"charge-{request.order_id}", result=str, if_unknown="repeat", repeat_within=KEY_LIFETIME
+    )
     session = ctx.begin()
     if not receipt:
         ctx.reply(PaymentDeclined(request.order_id))
@@ -64,7 +69,9 @@ def refund(request: Refund, ctx: Context[Session]) -> None:
     def call(key: str) -> str:
         return post("/refunds", key, cents)
 
-    receipt = ctx.once("refund", call, key=f"refund-{request.order_id}", result=str, if_unknown="repeat")
+    receipt = ctx.once(
+        "refund", call, key=f"refund-{request.order_id}", result=str, if_unknown="repeat", repeat_within=KEY_LIFETIME
+    )
     session = ctx.begin()
     session.get_one(Payment, request.order_id).refund = receipt
     ctx.emit(PaymentRefunded(request.order_id, cents))

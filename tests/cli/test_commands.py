@@ -382,6 +382,27 @@ def test_a_dead_letter_is_discarded_only_once(bothends: Cli, shelf: Shelf) -> No
     assert bothends.json("dead", "discard", str(number), *CHANGE) == {"asked": 1, "discarded": 0}
 
 
+@pytest.mark.parametrize(
+    "command",
+    [("dead", "discard", "{}"), ("keys", "skip", "k1", "--consumer", "stock"), ("erase", "--key", "k1", "--unhandled")],
+    ids=lambda command: command[0],
+)
+def test_a_command_names_an_open_call_before_it_asks(bothends: Cli, shelf: Shelf, command: tuple[str, ...]) -> None:
+    bothends("topics", "create")
+    number = shelf.letter("m1")
+    shelf.block()
+    shelf.sql(
+        "insert into {s}.effects (consumer, source, message_id, name, state, key) "
+        "select consumer, source, message_id, 'charge', 'unknown', 'key-1' from {s}.dead_letters"
+    )
+    shown = bothends("dead", "show", str(number))
+    assert ("key key-1, 1 call" in shown, "charge=not-done" in shown, "dead discard" in shown) == (True, True, False)
+    bothends(*(word.format(number) for word in command), status=2)
+    named, asked, _ = " ".join(bothends.err.split()).partition("add --yes")
+    assert asked
+    assert "whether 'charge' (key key-1) took effect for message m1" in named
+
+
 def test_the_commands_for_keys_list_and_change_held_keys(bothends: Cli, shelf: Shelf, project: Path) -> None:
     shelf.letter("m1")
     shelf.block()

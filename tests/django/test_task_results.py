@@ -343,6 +343,33 @@ def test_a_handler_with_effects_enqueues_also_before_it_has_a_transaction(projec
     assert sorted(one[3]["name"] for one in shown(project, ids)) == ["begun after", "begun before", "plain before"]
 
 
+def test_a_task_that_the_function_of_once_enqueues_survives_a_retry(project):
+    prepare(project, "'unique': True")
+    project.write(
+        "shop/handlers.py",
+        """
+        from bothends import Retry, Transient
+        from bothends.django import service
+        from shop.events import OrderPlaced
+        from shop.tasks import note
+
+        @service.consumer("calls", retry=Retry(first_s=0)).handle(OrderPlaced, effects=True)
+        def calls(placed, ctx):
+            id = ctx.once("label", lambda key: note.enqueue("inside").id, result=str)
+            if ctx.attempt == 1:
+                raise Transient("a later step fails")
+            ctx.begin()
+            note.enqueue(id)""",
+    )
+    project.migrate()
+    project.python("with transaction.atomic(): outbox.add(OrderPlaced('o'))")
+    project.start("bothends", "run")
+    project.until(lambda: set(effects(project)) - {"inside"})
+    [id] = set(effects(project)) - {"inside"}
+    assert (id,) in project.sql(f"select id from {project.table('tasks')}")
+    project.until(lambda: "inside" in effects(project))
+
+
 def test_a_failure_does_not_end_before_it_began_if_the_databases_clock_is_behind(on_sqlite):
     prepare(on_sqlite)
     ids = enqueued(on_sqlite, "odd.enqueue()")

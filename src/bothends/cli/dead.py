@@ -513,7 +513,7 @@ def discard_(
             return amount(count, "dead event") if outbox_ else describe_dead_letters(count, names)
 
         chosen = [] if outbox_ else database.ask_list(letters(admin, DeadLetterFilter(ids=ids), limit=len(ids)))
-        note_open_calls(calls := database.ask(open_calls.of_letters(admin, chosen)))
+        note_open_calls(database.ask(open_calls.of_letters(admin, chosen)))
         ask(f"Discard {counted(len(ids))}?", yes)
 
         def all_or_none() -> Steps[int]:
@@ -527,7 +527,7 @@ def discard_(
             if later := later_versions(app_console.declared(name)):
                 note(copyable(f"{name}: if a message has a version, {later}", app_))
     if json:
-        as_json({"asked": len(ids), "discarded": done, "open_calls": calls})
+        as_json({"asked": len(ids), "discarded": done})
     else:
         summary = f"a relay will discard {counted(done)}" if outbox_ else f"{counted(done)} discarded"
         say(summary + (f", {len(ids) - done} already discarded" if done < len(ids) else ""))

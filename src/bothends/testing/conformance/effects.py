@@ -90,7 +90,9 @@ class ExternalEffectConformance(StoreConformanceBase):
         """Fails: after a timeout the handler does not know that the call may have happened."""
         self.start(work)
         work.do(work.store.effects.fail(CHARGE, worker="w1", runs=1, state=state, error="no answer"))
-        assert self.read(work) == ExternalCallRow(state, "k1", None, "no answer", 1, False)
+        row = self.read(work)
+        assert row is not None
+        assert row == ExternalCallRow(state, "k1", None, "no answer", 1, False, age_s=row.age_s)
 
     def test_a_late_failure_does_not_touch_a_later_run(self, work: Work, workers: Callable[[], Work]) -> None:
         """Fails: a worker that was presumed dead wakes up, and its timeout marks a call as unknown although the call has since
