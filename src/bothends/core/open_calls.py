@@ -59,6 +59,8 @@ class OpenCall:
         ended = f". The call ended with {quoted}" if quoted else ""
         if self.policy == "hold":
             return OutcomeUnknown(text + ended)
+        if quoted.rpartition(" failed with ")[2] in ending:  # the message has failed with the call's own error
+            ended = ""
         return UnresolvedCall(f"{text}, or redrive without --effect to run the handler again. {ending}{ended}")
 
 
