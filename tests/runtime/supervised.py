@@ -6,13 +6,14 @@
 import ctypes
 import os
 import signal
+import subprocess
 import sys
 import threading
 from types import SimpleNamespace
 from typing import Any
 
 from bothends.base.system import deadline
-from bothends.runtime.child_link import SupervisorConnection
+from bothends.runtime.child_link import UNFINISHED, SupervisorConnection
 
 
 def hold_the_lock(fifo: str) -> None:
@@ -27,6 +28,9 @@ def main() -> int:
         task = link.task(wait=True)
     with open(task["log"], "a", encoding="ascii") as log:
         log.write(f"{os.getpid()}\n")
+    if "program" in task:  # writes the id of its own child
+        command = f"sleep 600 & echo $! >> {task['log']}.programs; wait"
+        subprocess.Popen(["sh", "-c", command], start_new_session=task["program"] == "in its own session")
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
     alive = threading.Event()
     alive.set()
@@ -55,6 +59,8 @@ def main() -> int:
     link.ready()
     while signal.sigwait([signal.SIGTERM]) and task["does"] == "ignores":
         pass
+    if task["does"] == "leaves_handlers":
+        link.say(UNFINISHED)
     return 0
 
 

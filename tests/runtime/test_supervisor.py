@@ -147,6 +147,41 @@ def test_a_killed_child_is_back_within_a_second_or_two(family: Family) -> None:
     assert (died["how"], died["delay_s"]) == ("signal SIGKILL", 0.0)
 
 
+@pytest.mark.parametrize(
+    ("does", "program", "ending", "survives"),
+    [
+        ("works", "plain", "crash", False),
+        ("works", "in its own session", "freeze", False),
+        ("ignores", "in its own session", "stop", False),
+        ("leaves_handlers", "in its own session", "stop", False),
+        ("works", "plain", "stop", True),
+    ],
+)
+def test_programs_outlive_only_a_child_that_stops_cleanly(
+    family: Family, does: str, program: str, ending: str, survives: bool
+) -> None:
+    family.start({"does": does, "program": program}, stop=4, silence=4)
+    family.until(lambda: "running" in family.events())
+    programs = family.folder / "0.log.programs"
+    [grandchild] = map(int, family.until(lambda: programs.exists() and programs.read_text().split()))
+    try:
+        if ending == "stop":
+            family.signal(signal.SIGTERM)
+            family.until(lambda: "stopping" in family.events())
+            family.move_clock(60 if does == "ignores" else 0)
+            family.wait()
+        else:
+            (freeze if ending == "freeze" else lambda pid: os.kill(pid, signal.SIGKILL))(family.pids()[0])
+            family.until(lambda: "child_died" in family.events() or family.let_pass(1))
+            family.until(lambda: len(programs.read_text().split()) == 2)
+        assert exists(grandchild) if survives else family.until(lambda: not exists(grandchild))
+    finally:
+        family.signal(signal.SIGTERM)
+        family.wait()
+        for pid in filter(exists, map(int, programs.read_text().split())):
+            os.kill(pid, signal.SIGKILL)
+
+
 def test_a_child_that_dies_on_and_on_is_slowed_down_and_others_go_on(family: Family) -> None:
     family.start({"does": "dies_ready"}, {"does": "works"})
     family.until(lambda: len(family.said("child_died")) == 2)

@@ -25,7 +25,7 @@ from bothends.base.system.processes import this_process
 from bothends.core.stop_times import whole_stop_s
 from bothends.errors import BothendsError, ConfigError
 from bothends.runtime.assembly import RelayAndWorkerBuilder, prepare
-from bothends.runtime.child_link import CANNOT, DONE, IDLE, WORKS, SupervisorConnection
+from bothends.runtime.child_link import CANNOT, DONE, IDLE, UNFINISHED, WORKS, SupervisorConnection
 from bothends.runtime.lease_renewer import WorkerLeaseLocation
 from bothends.runtime.meter import MetricsRecorder
 from bothends.runtime.probes import HealthProbes
@@ -169,6 +169,8 @@ async def _run(assignment: Mapping[str, Any], link: SupervisorConnection, checks
         if replacement is not None:
             replacement.end()
         drained = await asyncio.to_thread(threads.stop, whole_stop_s(assignment["stop_timeout_s"]))
+        if replacement is not None and (not drained or replacement.has_unfinished_runs()):
+            link.say(UNFINISHED)
         link.say(DONE if replacement is not None and replacement.has_handed_over else b"b")  # also sends the last metric counts
         error = threads.first_error()
     if isinstance(error, ConfigError):

@@ -31,6 +31,8 @@ from bothends.core.thread_context import empty_context
 WORKS, IDLE, CANNOT = b"w", b"i", b"x"
 """Answers to ``check``: workers have consumers; only relays are needed; the application is misconfigured or fails."""
 MAY_RETIRE, RETIRES, DONE = b"m", b"q", b"d"
+UNFINISHED = b"u"
+"""Sent by a stopping child that leaves handlers unfinished, so that the parent kills the programs that they have started."""
 _SEND_S = 1.0
 _ANSWER_S = 30.0
 _TASK_S = 10.0

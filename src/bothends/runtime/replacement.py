@@ -167,6 +167,9 @@ class WorkerProcessRecycler:
             self.has_stuck_thread = self._ends or self.has_begun
             return self.has_stuck_thread
 
+    def has_unfinished_runs(self) -> bool:
+        return any(member.worker.has_unfinished_runs() for member in self._members)
+
     def end(self) -> None:
         """Records that the process is stopping, so that from now on its runs have only ``stop_timeout_s`` to finish."""
         with self._lock:

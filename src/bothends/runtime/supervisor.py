@@ -1,5 +1,6 @@
 """The parent process of ``relay``, ``work`` and ``run``. It starts children as fresh interpreters, restarts those that die,
 kills those that no longer respond, and stops all within a time limit. As process 1 it also reaps orphans.
+The programs that a child has started are killed when it ends, unless it was stopped and has finished all its handlers.
 
 It is one loop over sockets, and knows nothing about events. ``child_link.py`` says what the sockets carry. A child that is
 silent because a handler holds the GIL is left alone, and ``lease_renewer.py`` renews its leases meanwhile.
@@ -23,8 +24,9 @@ from bothends.base.system.deadline import QUIET_S, SharedDeadlineMemory
 from bothends.base.system.processes import children, is_stopped, reap_orphans
 from bothends.core.backoff import Backoff
 from bothends.core.stop_times import whole_stop_s
-from bothends.runtime.child_link import DONE, MAY_RETIRE, RETIRES, ChildStatusReport, SpareProcess, spawn, split
+from bothends.runtime.child_link import DONE, MAY_RETIRE, RETIRES, UNFINISHED, ChildStatusReport, SpareProcess, spawn, split
 from bothends.runtime.lease_renewer import ChildProcessLeaseRenewer, WorkerLeaseLocation
+from bothends.runtime.programs import StartedPrograms
 from bothends.telemetry import logs
 from bothends.telemetry.metrics import MetricsAccumulator, text
 
@@ -67,6 +69,9 @@ class _SupervisedProcess:
 
     assignment: ChildProcessAssignment
     process: subprocess.Popen[bytes] | None = None
+    programs: StartedPrograms | None = None
+    leaves_unfinished: bool = False
+    """Whether the process has reported that it ends while handlers are unfinished."""
     link: socket.socket | None = None
     heard_at: float = 0.0
     ready_at: float | None = None
@@ -93,6 +98,17 @@ class _SupervisedProcess:
     has_successor: bool = False
     done_at: float | None = None
     """When the child finished its last run, after it got a successor."""
+
+    def kill(self) -> None:
+        """Kills the process, if it still runs, and the programs that it has started."""
+        if self.programs is not None:
+            self.programs.kill()
+        if self.process is not None:
+            self.process.kill()
+
+    def remember_programs(self) -> None:
+        if self.programs is not None:
+            self.programs.remember()
 
     def unready(self, now: float) -> Sequence[str]:
         if self.has_successor:
@@ -238,7 +254,7 @@ class Supervisor:
                 silent_s=round(now - child.heard_at, 1),
                 effect="the process is killed and restarted",
             )
-            child.process.kill()
+            child.kill()
             child.heard_at = now
         elif child.ready_at is None and self._stop_by is None and now - child.complained_at > UNREADY_S:
             child.complained_at = now
@@ -280,6 +296,8 @@ class Supervisor:
             self._again(child, now, f"cannot be started: {error}")
             return
         child.process = started.process
+        child.programs = StartedPrograms(started.process)
+        child.leaves_unfinished = False
         child.link = started.link
         child.page = started.page
         child.heard_at = now
@@ -346,6 +364,9 @@ class Supervisor:
         signs, reports, child.unread = split(child.unread + heard)
         if b"r" in signs and child.ready_at is None:
             child.ready_at = child.heard_at
+        child.leaves_unfinished |= UNFINISHED in signs
+        if RETIRES in signs or UNFINISHED in signs:
+            child.remember_programs()
         if RETIRES in signs and not self._standing_by and self._stop_by is None:
             self._add_spare(child.heard_at)  # it imports the application while the child leaves its groups
         if DONE in signs:
@@ -389,6 +410,10 @@ class Supervisor:
     def _ended(self, child: _SupervisedProcess, code: int, now: float) -> None:
         self._hang_up(child)
         pid = child.process.pid if child.process else 0
+        # The child's messages will run again, and must not overlap with the programs of their earlier runs.
+        if self._stop_by is None or code != 0 or child.has_successor or child.leaves_unfinished:
+            child.kill()
+        child.programs = None
         child.process, child.unread, child.report = None, b"", ChildStatusReport(unready=["not running"])
         if self._stop_by is not None:
             child.finished = True
@@ -437,6 +462,7 @@ class Supervisor:
         self._drop_spares()
         for child in self._children:
             if child.process is not None:
+                child.remember_programs()
                 with contextlib.suppress(ProcessLookupError):
                     child.process.terminate()
 
@@ -453,7 +479,7 @@ class Supervisor:
 
     def _kill(self, child: _SupervisedProcess) -> None:
         if child.process is not None and child.process.poll() is None:
-            child.process.kill()
+            child.kill()
             child.process.wait()
         self._hang_up(child)
 

@@ -49,6 +49,7 @@ class HandlerRunScheduler:
         self.abandoned_threads = AbandonedThreadWatcher(shared, retire_process)
         self.have_ended = Event()
         """Set once the worker is stopping and no work item is running."""
+        self._has_halted_runs = False
         self._shared = shared
         self._host = shared.host
         self._in_flight = shared.in_flight_lock.in_flight
@@ -86,7 +87,12 @@ class HandlerRunScheduler:
     def halt(self) -> None:
         """Takes the work items away from all handlers that are still running, so that they are rolled back."""
         with self._shared.in_flight_lock as in_flight:
+            self._has_halted_runs = self._has_halted_runs or any(work.begun for work in in_flight.unsettled_work())
             self._take_over(in_flight.halt())
+
+    def has_unfinished_runs(self) -> bool:
+        """Returns whether a stop has cut off a handler, or the thread of a timed-out handler is still running."""
+        return self._has_halted_runs or bool(self.abandoned_threads.by_slot)
 
     def close(self) -> None:
         with self._host.lock:

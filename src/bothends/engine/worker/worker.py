@@ -247,6 +247,10 @@ class Worker:
         """Returns why this worker takes no messages although it runs, or None. Any thread may call it."""
         return self._slots.abandoned_threads.problem if hasattr(self, "_slots") else None
 
+    def has_unfinished_runs(self) -> bool:
+        """Returns whether a stop has cut off a handler, or the thread of a timed-out handler is still running."""
+        return hasattr(self, "_slots") and self._slots.has_unfinished_runs()
+
     def retire(self) -> None:
         """Stops the worker like the ``stop`` event, except that ``stop_timeout_s`` begins only when ``begin_stop_timeout`` is
         called. Any thread may call both methods."""
