@@ -107,10 +107,11 @@ def configure_consumer(
 ) -> ConsumerRuntime:
     """Returns the configuration of a consumer's transactions with all features, for workers, the test kit and the explorer.
 
-    ``is_stopping`` is for ``LimitGate``. Simulations give an ``outages`` gate of their own, and may ignore limits.
+    ``is_stopping`` ends the pauses before a run. Simulations give an ``outages`` gate of their own, and may ignore limits.
     """
     from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
     from bothends.engine.handling.transactions.hooks import HandlerTransactionHook, SkipCancelledHook
+    from bothends.engine.handling.transactions.repeats import EffectsRepeatBackoff
     from bothends.features.limits.gate import limit_gates
     from bothends.features.outages.gate import OutageGate
     from bothends.features.requests.replies import RequestReplyHook
@@ -130,6 +131,7 @@ def configure_consumer(
         lease_s,
         now,
         random,
+        repeats=EffectsRepeatBackoff(None if consumer.at_most_once else is_stopping),
         gates=limit_gates(consumer, is_stopping) if obeys_limits else (),
         failure_gate=outages or OutageGate(),
         policy=policy_of(consumer),

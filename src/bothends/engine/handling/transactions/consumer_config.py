@@ -18,6 +18,7 @@ from bothends.engine.handling.transactions.crash_suspects import CrashSuspects, 
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.gates import AdmissionGate, FailureGate
 from bothends.engine.handling.transactions.hooks import ConsumerPolicy, HandlerTransactionHook
+from bothends.engine.handling.transactions.repeats import EffectsRepeatBackoff
 from bothends.engine.handling.transactions.verdict import StalledConnectionSide
 from bothends.stores import Store
 from bothends.stores.coverage import LostOffsetReplayRange
@@ -84,6 +85,7 @@ class ConsumerRuntime:
     random: Callable[[], float]
     suspects: CrashSuspects = field(default_factory=CrashSuspects)
     uncharged_failures: UnchargedFailures = field(default_factory=UnchargedFailures)
+    repeats: EffectsRepeatBackoff = field(default_factory=EffectsRepeatBackoff)
     waiting_calls: list[None] = field(default_factory=list)
     """Has one entry for each ``ctx.once`` call that is waiting for another worker's lease. It is a list instead of a number
     because several threads change it."""

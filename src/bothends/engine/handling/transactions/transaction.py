@@ -105,6 +105,10 @@ class MessageProcessorBase(ABC):
         # If runs must not repeat, the gates are skipped, because a message that is parked or given back might run again.
         may_wait = gates and self.config.policy.may_repeat_runs
         self._gate_check = AdmissionGateChain(self.config, gates) if may_wait else None
+        if self.config.repeats.must_pause(pending[0]):
+            if may_wait:  # free the slots of concurrency limits for the pause
+                yield from self.marker.delete()
+            yield from self.config.repeats.pause(pending[0], self.config.batch_sizer.clock)
         if self._gate_check is None or not any(delivery.is_runnable for delivery in pending):
             return first_part(pending)
         head = pending[0]
@@ -220,6 +224,8 @@ class MessageProcessorBase(ABC):
         """Cleans up after a transaction: ends a crash suspect's isolation, finishes the work of the hooks, and reports
         successes to the failure gate."""
         head = part[0]
+        if head.outcome is not None and (head.outcome is not DeliveryOutcome.PARKED or head.failure is not None):
+            self.config.repeats.note_stored(head)
         if suspect is not None:
             yield ControlCommand.SHARED
             if head.outcome is not None:
@@ -269,7 +275,10 @@ class MessageProcessorBase(ABC):
             if (finish := (yield from execute_bookkeeping(hook.before_runs(self.config, part)))) is not None:
                 self._after_transaction.append(finish)
         if part and part[0].effects and part[0].is_runnable:
-            yield from self._call_effects_handler(part[0], is_checked=is_checked)
+            try:
+                yield from self._call_effects_handler(part[0], is_checked=is_checked)
+            finally:
+                self.config.repeats.note_ended(part[0], self.config.batch_sizer.clock)
         elif part:
             yield from self._handle_and_commit(part)
 
@@ -304,6 +313,7 @@ class MessageProcessorBase(ABC):
             if (yield from self._is_out_of_sequence(message)):
                 raise Superseded
 
+        self.config.repeats.note_run(delivery)
         try:
             called = yield from self.calls.call([delivery], enter)
             # The handler returned without ``ctx.begin()``. Begin the transaction now, because the inbox row and the emitted
