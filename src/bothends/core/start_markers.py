@@ -6,6 +6,8 @@ import enum
 import json
 from typing import NamedTuple
 
+NO_MESSAGES = "[]"
+"""The messages of a start marker that only holds the concurrency slots of an abandoned thread, until that thread ends."""
 LONG_S = 1.0
 """Seconds from which a run counts as long."""
 

@@ -16,12 +16,15 @@ from typing import Any
 import pytest
 
 from bothends import Retry
+from bothends.admin import status
 from bothends.base.system.interrupts import Interrupted, interrupt
 from bothends.brokers.memory import MemoryBroker
 from bothends.engine.handling.running.middleware import wrap_in_middleware
 from bothends.engine.handling.transactions.verdict import StalledConnectionSide
 from bothends.engine.worker import Worker
 from bothends.errors import StoreUnavailable
+from bothends.stores.rows import ExternalCallPrimaryKey
+from bothends.stores.steps import Steps
 from tests.engine.worker.conftest import TOPIC, Desk, Placed
 from tests.engine.worker.simulated import Stage
 from tests.engine.worker.working import Retirement, Run, fast_time, join, publish, real_time, time_out, working
@@ -206,17 +209,49 @@ def test_on_dead_is_not_called_while_the_run_may_still_succeed(desk: Desk, broke
     assert handler.seen == ["a1"]
 
 
-def test_a_process_does_not_retire_under_a_call_of_once(desk: Desk, broker: MemoryBroker) -> None:
-    """Its end would tear the call off, between a debit and a credit perhaps."""
-    retirement = Retirement()
+@pytest.mark.parametrize("if_unknown", ["repeat", "look up"])
+def test_a_retry_waits_for_a_call_of_once_and_its_process_does_not_retire(
+    desk: Desk, broker: MemoryBroker, if_unknown: str
+) -> None:
+    """The end of the process would tear the call off, between a debit and a credit perhaps."""
+    retirement, may_end, seen = Retirement(), threading.Event(), list[str]()
+
+    def transfer(key: str) -> bool:
+        seen.append("call")
+        return may_end.wait(10 * HANG_S)
 
     def handler(event: Placed, ctx: Any) -> None:
-        ctx.once("transfer", lambda key: threading.Event().wait(10 * HANG_S), result=bool)
+        policy = (lambda key: seen.append("look up")) if if_unknown == "look up" else if_unknown
+        ctx.once("transfer", transfer, result=bool, if_unknown=policy)
+
+    desk.declare(handler, effects=True, timeout_s=1, retry=THRICE)
+    with working(desk, broker, retire_process=retirement, lease_s=4) as worker:
+        until(lambda: len(seen) > 1 or desk.rows("id", "dead_letters") or desk.run(status_of(desk))["stalled_by"])
+        assert (seen, desk.rows("attempts", "parked"), retirement.is_asked) == (["call"], [(1,)], False)
+        effect = ExternalCallPrimaryKey(desk.config.number, "orders", "1", "transfer")
+        assert desk.run(desk.store.effects.read(effect, worker="another", lease_s=4)).leased
+        may_end.set()
+        until(lambda: not desk.rows("id", "parked"))
+        assert (worker._in_flight.stalls(), retirement.is_asked) == ([], False)
+
+
+def status_of(desk: Desk) -> Steps[Any]:
+    return next(row for row in (yield from status.consumer_status(desk.store.admin)) if row["consumer"] == desk.consumer.name)
+
+
+def test_a_call_of_once_that_never_ends_retires_its_process_at_last(
+    desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("bothends.engine.worker.abandoned_threads._CALL_GRACE_S", 8.0)
+    retirement, may_end = Retirement(), threading.Event()
+
+    def handler(event: Placed, ctx: Any) -> None:
+        ctx.once("transfer", lambda key: may_end.wait(10 * HANG_S), result=bool)
 
     desk.declare(handler, effects=True, timeout_s=1, retry=THRICE)
     with working(desk, broker, retire_process=retirement, lease_s=4):
-        until(lambda: retirement.is_asked or desk.rows("id", "dead_letters"))
-    assert (retirement.is_asked, desk.rows("reason", "dead_letters")) == (False, [("outcome_unknown",)])
+        until(lambda: retirement.is_asked)
+        may_end.set()
 
 
 def test_the_clock_thread_waits_for_no_log_handler(desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import threading
 import time
 import uuid
 from dataclasses import dataclass, replace
@@ -24,9 +25,9 @@ from bothends.stores.limits.counter_rows import store_override
 from bothends.testing import Harness
 from tests.engine.worker.conftest import TOPIC, Desk, Placed
 from tests.engine.worker.looking import assigned, paused
-from tests.engine.worker.working import fast_time, lag, publish, working
+from tests.engine.worker.working import Retirement, fast_time, lag, publish, time_out, working
 from tests.features.requests.test_expired_requests import Cancel
-from tests.waiting import until
+from tests.waiting import HANG_S, until
 
 HOUR_S = 3_900
 
@@ -222,6 +223,46 @@ def test_a_worker_uses_a_rate_and_does_not_exceed_it(desk, broker, by):
         until(lambda: len(times) == 30)
     assert min(later - earlier for earlier, later in zip(times, times[10:], strict=False)) >= 1
     assert times[-1] - times[0] <= 29 / 9
+
+
+@fast_time
+@pytest.mark.parametrize("kind", ["transaction", "effects", "once"])
+def test_a_timed_out_thread_keeps_its_slot_until_it_ends(desk, broker, monkeypatch, kind):
+    monkeypatch.setattr("bothends.engine.worker.abandoned_threads._GRACE_S", 0.1)
+    may_end, seen, retirement = threading.Event(), [], Retirement()
+
+    def call(id):
+        seen.append(id)
+        return id != "slow" or may_end.wait(10 * HANG_S)
+
+    def handler(event, ctx):
+        ctx.once("call", lambda key: call(ctx.message.id), result=bool) if kind == "once" else call(ctx.message.id)
+
+    one = limit(running=1, by="amount")
+    desk.declare(handler, effects=kind != "transaction", limit=one, timeout_s=HANG_S, retry=Retry(attempts=1))
+    number = desk.config.number  # registers the consumer, which the slow handler's lock on SQLite would prevent
+    publish(broker, desk, [("slow", "a")])
+    with working(desk, broker, retire_process=retirement) as worker:
+        try:
+            until(lambda: seen)
+            time_out(worker)
+            until(lambda: desk.rows("id", "dead_letters"))
+            assert desk.run(desk.store.inbox.open_runs(number, "a worker that joins")) == []
+            assert desk.run(desk.store.running.begun([number])) == []
+            publish(broker, desk, [("next", "b")])
+            until(lambda: len(seen) > 1 or desk.rows("id", "parked"))
+            assert seen == ["slow"]
+            until(lambda: retirement.is_asked is (kind != "once"))
+        finally:
+            may_end.set()
+        until(lambda: len(seen) > 1)
+    assert desk.rows("id", "runs") == []
+
+
+def test_the_slots_of_a_dead_workers_threads_are_deleted(desk):
+    desk.run(desk.store.inbox.mark_start(desk.config.number, "on another host", "[]", alone=True))
+    desk.run(desk.store.inbox.open_runs(desk.config.number, desk.worker))
+    assert desk.rows("id", "runs") == []
 
 
 @fast_time

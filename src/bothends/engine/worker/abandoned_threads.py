@@ -2,8 +2,8 @@
 
 If the run has a transaction, that is rolled back, so the retry may run while the old thread still exists. Such threads matter
 only when they pile up. A run without a transaction must not overlap its retry, so the slot that has taken over the work item
-waits until the thread has ended or counts as stuck. A thread that is stuck inside ``ctx.once`` is left to finish that call, and
-``if_unknown`` decides about its retry.
+waits until the thread has ended or counts as stuck. A thread that is stuck inside ``ctx.once`` gets much longer before
+its process retires, and keeps the key's lease meanwhile. Any thread keeps its slots of concurrency limits until it ends.
 
     abandoned ─▶ interrupted ─▶ ends
         └─ the grace period is over ─▶ stuck ─▶ the process retires, and keeps the key's lease until it ends
@@ -23,7 +23,7 @@ from functools import partial
 from bothends.base.system.interrupts import interrupt
 from bothends.core.consuming import HandlerStuck, HandlerTimeout
 from bothends.engine.handling.transactions.verdict import StalledConnectionSide
-from bothends.engine.worker.host_state import StuckThreadKeyLease
+from bothends.engine.worker.host_state import AbandonedThreadCalls, StuckThreadKeyLease
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.work import TimedOutWorkItem, WorkStall
 from bothends.stores.rows import ExternalCallPrimaryKey, OrderingKey
@@ -33,6 +33,8 @@ ABANDONED_MAX = 4
 """A consumer stops taking messages once this many of its abandoned threads are stuck."""
 _GRACE_S = 5.0
 """Seconds that an abandoned thread gets to end before it counts as stuck. Its start marker must remain a claim for so long."""
+_CALL_GRACE_S = 600.0
+"""Seconds that an abandoned thread gets to finish a ``ctx.once`` call before its process retires, which cuts the call off."""
 _STEP_MAX_S = 0.5
 """At most this many seconds of the grace period are counted between two checks. A longer gap means that this process was
 frozen."""
@@ -40,6 +42,7 @@ _ENDING_MAX = 32
 """A consumer also stops taking messages once its abandoned threads outnumber its slots by this many. Short timeouts add such
 threads quickly."""
 _REMEDY = "set timeouts on the handlers' external calls"
+_STUCK_CALL = f"a ctx.once call is still running after its handler's timeout, and any retry waits for it; {_REMEDY}"
 _log = logs.get("worker")
 
 
@@ -57,12 +60,22 @@ class AbandonedThread:
     checked_at_s: float
     waited_s: float = 0.0
     is_interrupted: bool = False
+    is_in_call: bool = False
+    """Whether ``effects`` had any call at the last check."""
+    was_stuck_in_call: bool = False
     has_ended: bool = False
+    slot_marker: int | None = None
+    """The start marker that holds the thread's slots of concurrency limits. The slot that has taken over sets it."""
     stuck_error: HandlerStuck | None = None
     """Set when a thread with a ``key`` is stuck."""
 
     def is_awaited(self) -> bool:
         return self.key is not None and not self.has_ended and self.stuck_error is None
+
+    def needs_new_process(self) -> bool:
+        """Returns whether other runs wait for this stuck thread, and it is no longer worth waiting for."""
+        blocks_others = self.key is not None or self.slot_marker is not None
+        return blocks_others and (not self.is_in_call or self.waited_s >= _CALL_GRACE_S)
 
     def choose_error(self) -> HandlerTimeout:
         return HandlerTimeout(self.cause) if self.stuck_error is None or self.has_ended else self.stuck_error
@@ -89,10 +102,12 @@ class AbandonedThreadWatcher:
     ) -> AbandonedThread:
         """Starts watching a thread whose handler has timed out, and interrupts it. Like ``note_ended``, this must be called
         under the host's lock. That guarantees that the thread is still alive, and that its id has not been reused."""
+        config = self._shared.config
         culprit = timed_out.culprits[0]
-        cause = f"the handler ran longer than timeout_s={self._shared.config.timeout_of(culprit.handler):g}"
+        cause = f"the handler ran longer than timeout_s={config.timeout_of(culprit.handler):g}"
         key = culprit.queue if culprit.effects else None
         late = self.by_slot[slot] = AbandonedThread(thread_id, key, effects, cause, time.monotonic())
+        self._host.abandoned_calls[late] = AbandonedThreadCalls(effects, config.worker, config.lease_s)
         late.is_interrupted = interrupt(thread_id)
         return late
 
@@ -100,6 +115,14 @@ class AbandonedThreadWatcher:
         if (late := self.by_slot.pop(slot, None)) is not None:
             late.has_ended = True
             self._host.withheld_keys.pop(late, None)
+            del self._host.abandoned_calls[late]
+            self._note_stuck_calls()
+
+    def _note_stuck_calls(self) -> None:
+        """Lets ``health`` report a stuck ``ctx.once`` call, which has neither a dead letter nor a running retry."""
+        in_flight = self._shared.in_flight_lock.in_flight
+        is_stuck = any(late.was_stuck_in_call for late in self.by_slot.values())
+        in_flight.stuck_call = (in_flight.stuck_call or WorkStall(time.monotonic(), _STUCK_CALL)) if is_stuck else None
 
     def check(self) -> None:
         """Checks which abandoned threads are stuck, and retires the process or stops taking messages if necessary. The clock
@@ -108,11 +131,9 @@ class AbandonedThreadWatcher:
             self._interrupt_and_count_time()
             abandoned = len(self.by_slot)
             stuck = [late for late in self.by_slot.values() if late.waited_s >= _GRACE_S]
-            for late in stuck:
-                if late.effects:  # ending the process would cut off its ``ctx.once`` call
-                    late.key = None
+            self._note_stuck_calls()
             too_many = len(stuck) >= ABANDONED_MAX or abandoned >= in_flight.slot_count + _ENDING_MAX
-        must_retire = too_many or any(late.key is not None for late in stuck)
+        must_retire = too_many or any(late.needs_new_process() for late in stuck)
         retires = must_retire and self._retire_process is not None and self._retire_process()
         with self._host.lock:
             for late in stuck:
@@ -130,15 +151,21 @@ class AbandonedThreadWatcher:
             late.is_interrupted = late.is_interrupted or interrupt(late.thread_id)  # only once, so that it can clean up
             late.waited_s += 0.0 if is_silent else min(now_s - late.checked_at_s, _STEP_MAX_S)
             late.checked_at_s = now_s
+            # A thread cannot be interrupted during a ``ctx.once`` call, so its grace period starts anew after the call.
+            if late.is_in_call and not late.effects:
+                late.waited_s = 0.0
+            late.is_in_call = bool(late.effects)
+            late.was_stuck_in_call |= late.is_in_call and late.waited_s >= _GRACE_S
 
     def _stop_waiting(self, late: AbandonedThread, *, retires: bool) -> None:
         assert late.key is not None
         config = self._shared.config
         cause = f"{late.cause}, and its thread has not ended"
-        if retires:
+        if retires or late.is_in_call:
             self._host.withheld_keys[late] = StuckThreadKeyLease(config.number, late.key, config.worker, config.lease_s)
             # The retry is delayed by one lease, which gives the heartbeat time to lease the key.
-            late.stuck_error = HandlerStuck(f"{cause}; its process is replaced before any retry", config.lease_s)
+            waits = "its process is replaced before any retry" if retires else "any retry waits for its ctx.once call"
+            late.stuck_error = HandlerStuck(f"{cause}; {waits}", config.lease_s)
         else:
             late.stuck_error = HandlerStuck(f"{cause}; a retry could overlap it, so restart its process before a redrive", None)
 

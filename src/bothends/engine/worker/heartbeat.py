@@ -1,5 +1,5 @@
 """The heartbeat thread renews the sessions and leases of a process's workers. Apart from that it does little more than record
-long-running calls.
+long-running calls, and free the concurrency slots of abandoned threads that have ended.
 
 None of its statements waits for a locked row. If one blocks all the same, on a locked table or a connection that has stopped
 answering, the same thread renews the sessions and leases on a second connection.
@@ -131,6 +131,7 @@ class HeartbeatThread:
                         for steps in self._renew_sessions(self._connection):
                             run(steps, self._connection)
                         self.error = None
+                    self._free_slots_of_ended_threads()
                 except Exception as error:
                     self._connection.rollback()
                     self.error = error
@@ -139,6 +140,18 @@ class HeartbeatThread:
             # Without a server, long calls are noted in a file, which is not deleted with the start marker.
             if not self._store.dialect.has_server:
                 self._long_calls.store_changes((), self._connection)
+
+    def _free_slots_of_ended_threads(self) -> None:
+        host = self._host
+        if not host.slot_markers:
+            return
+        with host.lock:
+            ended = [marker for marker, thread in host.slot_markers.items() if thread not in host.abandoned_calls]
+        if ended:
+            run(self._store.inbox.unmark_start(ended), self._connection)
+            with host.lock:
+                for marker in ended:
+                    del host.slot_markers[marker]
 
     def _tick_lender(self) -> None:
         if (now_s := time.monotonic()) >= self._tick_at_s:
@@ -163,6 +176,9 @@ class HeartbeatThread:
                     calls[config.worker, config.lease_s].append(effect)
         with host.lock:
             withheld = list(host.withheld_keys.values())
+            for late in host.abandoned_calls.values():
+                for effect in late.effects:
+                    calls[late.worker, late.lease_s].append(effect)
 
         def execute(statement: Sql) -> SqlResult:
             result = connection.execute(statement)

@@ -4,6 +4,7 @@ connections for background work, and the clocks."""
 from __future__ import annotations
 
 import threading
+from collections.abc import Set
 from typing import NamedTuple
 
 from bothends.engine.worker.clock_thread import DatabaseClock, TimeoutClockThread
@@ -13,7 +14,7 @@ from bothends.engine.worker.in_flight_lock import CrossWorkerStateLock
 from bothends.engine.worker.thread_pool import HandlerThreadPool
 from bothends.stores import Store
 from bothends.stores.connection import Connection
-from bothends.stores.rows import OrderingKey
+from bothends.stores.rows import ExternalCallPrimaryKey, OrderingKey
 
 
 class StuckThreadKeyLease(NamedTuple):
@@ -21,6 +22,14 @@ class StuckThreadKeyLease(NamedTuple):
 
     consumer: int
     key: OrderingKey
+    worker: str
+    lease_s: float
+
+
+class AbandonedThreadCalls(NamedTuple):
+    """The ``ctx.once`` calls that an abandoned thread is making now."""
+
+    effects: Set[ExternalCallPrimaryKey]
     worker: str
     lease_s: float
 
@@ -39,6 +48,11 @@ class SharedWorkerResources:
         self.withheld_keys: dict[object, StuckThreadKeyLease] = {}
         """The keys that stuck threads hold, by thread. The heartbeat keeps them leased, even after their workers have ended.
         Guarded by the lock."""
+        self.abandoned_calls: dict[object, AbandonedThreadCalls] = {}
+        """Has an entry for each abandoned thread until it ends. The heartbeat keeps its calls leased. Guarded by the lock."""
+        self.slot_markers: dict[int, object] = {}
+        """The abandoned threads that hold concurrency slots, by the start marker that stores these slots. The heartbeat deletes
+        a marker when its thread has ended. Guarded by the lock."""
         self.woken = threading.Event()
         """Set to wake the maintenance thread."""
         self.shortest_lease_s, self.longest_lease_s = float("inf"), 0.0

@@ -98,6 +98,8 @@ class InFlightTracker:
         """Whether the worker must join its group anew, and read from the stored positions."""
         self.leaves_work_to_others = False
         """Whether all slots are in long runs while another worker is free. ``ConsumerGroupBusyNotifier`` sets it."""
+        self.stuck_call: WorkStall | None = None
+        """Set while an abandoned thread is stuck in a ``ctx.once`` call. ``AbandonedThreadWatcher`` sets it."""
         self.slot_count = threads
         self.counts = OutcomeCounts()
         self._acknowledged_first = acknowledged_first
@@ -728,4 +730,4 @@ class InFlightTracker:
         return tuple(self._leases.values())
 
     def stalls(self) -> list[WorkStall]:
-        return list(filter(None, (self._stuck_reason, *(work.stall for work in self.unsettled_work()))))
+        return list(filter(None, (self._stuck_reason, self.stuck_call, *(work.stall for work in self.unsettled_work()))))

@@ -107,8 +107,8 @@ class MaintenanceThread:
                 member.shared.fail(error)
                 member.has_left.set()
         finally:
-            # Keys that stuck threads hold need the heartbeat until those threads end, or the process does.
-            while self._host.withheld_keys:
+            # Keys and slots that stuck threads hold need the heartbeat until those threads end, or the process does.
+            while self._host.withheld_keys or self._host.slot_markers:
                 time.sleep(_LAST_ANSWER_S)
             self._ended.set()
             for thread in filter(None, (self._heartbeat.thread, self._redrive_thread)):

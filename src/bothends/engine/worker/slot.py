@@ -19,6 +19,7 @@ from bothends.core.backoff import Backoff
 from bothends.core.consuming import DeliveryOutcome
 from bothends.core.error_texts import describe_error
 from bothends.core.message_names import subtype_of
+from bothends.core.start_markers import NO_MESSAGES
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
 from bothends.engine.handling.running.context_variables import report_dead
 from bothends.engine.handling.running.runner import SyncHandlerRunner
@@ -29,6 +30,7 @@ from bothends.engine.handling.transactions.crash_suspects import Name
 from bothends.engine.handling.transactions.delivery import Delivery, log_fields, read_envelope, with_body
 from bothends.engine.handling.transactions.handler_calls import DEADLOCK
 from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
+from bothends.engine.handling.transactions.start_marker import call_of
 from bothends.engine.handling.transactions.transaction import MessageProcessorBase
 from bothends.engine.handling.transactions.writer_schemas import without_schema
 from bothends.engine.worker.abandoned_threads import AbandonedThread
@@ -101,6 +103,8 @@ class HandlerSlot:
         """The finished work item that is not settled yet, with its messages and their number by outcome."""
         self._abandoned_session: Session | None = None
         """The session of an abandoned thread, until it is ended."""
+        self._abandoned_run: tuple[AbandonedThread, Sequence[Delivery]] | None = None
+        """An abandoned thread and its messages, until the concurrency slots that it may hold have a marker of their own."""
         self._batch_size = float(config.consumer.batch_max)
         self._decoded_ahead: dict[InFlightRecord, Delivery] = {}
         self._not_yet_decoded: list[InFlightRecord] = []
@@ -144,6 +148,7 @@ class HandlerSlot:
         as a message's failed attempt."""
         work = self.permit.work = timed_out.work
         self._abandoned_session = timed_out.session
+        self._abandoned_run = (thread, timed_out.culprits) if timed_out.culprits[0].uses else None
         assert work.transaction is not None
         # The wait below may take seconds. End the old session first, so that its locks are not held meanwhile.
         if thread.is_awaited() and timed_out.session is not None:
@@ -156,6 +161,7 @@ class HandlerSlot:
         if self.permit.may_commit():
             work.transaction.time_out(timed_out.culprits, thread.choose_error())
         yield from self._execute_with_retries(work, work.transaction)
+        self._abandoned_run = None
 
     def abandon(self) -> None:
         """Ends this slot's share of the crash suspect isolation and writes off its connection, after its work item has timed
@@ -261,6 +267,9 @@ class HandlerSlot:
                 if self._abandoned_session is not None:
                     yield self._end_abandoned_session(self._abandoned_session)
                     self._abandoned_session = None
+                if self._abandoned_run is not None:
+                    yield self._keep_concurrency_slots(transaction.marker.id, *self._abandoned_run)
+                    self._abandoned_run = None
                 # An extra connection failed in the last try. Check that one can be opened before running the handler, which
                 # would otherwise repeat everything that it does before its first statement.
                 if lacks_connection:
@@ -315,6 +324,23 @@ class HandlerSlot:
         """Ends an abandoned thread's database session to free its locks. Correctness does not depend on this, because that
         thread will not commit in any case."""
         yield from self._config.store.sessions.end(session)
+
+    def _keep_concurrency_slots(
+        self, marker: int | None, thread: AbandonedThread, culprits: Sequence[Delivery]
+    ) -> Commands[None]:
+        """Copies the concurrency slots of a timed-out run to a start marker that lasts as long as its thread. The run's own
+        ``marker`` is about to be deleted. Safe to repeat."""
+        config = self._config
+        inbox = config.store.inbox
+        if marker is None or thread.has_ended or not (yield from inbox.has_running(marker)):
+            return
+        if thread.slot_marker is None:
+            # Without ``alone``, other workers would delete the marker, because none of its messages is left to run.
+            call = call_of(culprits).encoded()
+            thread.slot_marker = yield from inbox.mark_start(config.number, config.worker, NO_MESSAGES, alone=True, call=call)
+            with self._shared.host.lock:
+                self._shared.host.slot_markers[thread.slot_marker] = thread
+        yield from inbox.copy_running(marker, thread.slot_marker)
 
     def _report_stall(self, error: Exception, stall: WorkStall, work: HandlerWorkItem, *, first: bool) -> None:
         """Reports an error that stalls the work item without using a retry. Raises ConfigError if the tables do not match this

@@ -8,6 +8,7 @@ import msgspec
 
 from bothends.base.events import QUEUE_DELETED
 from bothends.base.system.processes import lives
+from bothends.core.start_markers import NO_MESSAGES
 from bothends.stores.common.parked_messages import Name
 from bothends.stores.consumers import LOST_TOPIC, SEEN_MAX, StoredConsumer, applications, by_name, recorded
 from bothends.stores.coverage import note_start
@@ -279,11 +280,17 @@ class InboxSteps(RateLimitSteps):
             worker=worker,
             week_s=7 * 86_400.0,
         )
-        return (yield from self.markers(consumer, worker))
+        markers = yield from self._read_markers(consumer, worker)
+        if ended := [marker.id for marker in markers if marker.messages == NO_MESSAGES and not marker.alive]:
+            yield from self.unmark_start(ended)
+        return [marker for marker in markers if marker.messages != NO_MESSAGES]
 
     def markers(self, consumer: int, worker: str) -> Steps[list[UnfinishedHandlerRun]]:
         """Returns other workers' start markers like ``open_runs``, but deletes none. If there are too many, returns the newest,
         which include those of running handlers."""
+        return [marker for marker in (yield from self._read_markers(consumer, worker)) if marker.messages != NO_MESSAGES]
+
+    def _read_markers(self, consumer: int, worker: str) -> Steps[list[UnfinishedHandlerRun]]:
         result = yield self._texts.sql(
             f"select r.id, r.worker, r.messages, r.alone, r.crashes, r.lapses, {{age:opened}}, {self._connected} "
             "from {s}.runs r where r.consumer = :consumer and r.worker <> :worker and not r.voided "

@@ -5,7 +5,7 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from bothends.base.system.processes import lives
-from bothends.core.start_markers import ProcessedSinceRunStart, StartMarkerCallInfo
+from bothends.core.start_markers import NO_MESSAGES, ProcessedSinceRunStart, StartMarkerCallInfo
 from bothends.stores.common.sessions import Session
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
@@ -76,6 +76,7 @@ class RunningSteps:
                 local_liveness[worker],
             )
             for id, consumer, worker, names, call, age_s, at, handled in result.rows
+            if names != NO_MESSAGES
         ]
         return (yield from self._completed(markers)) if markers else []
 

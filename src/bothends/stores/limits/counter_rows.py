@@ -148,6 +148,17 @@ class RateLimitSteps(WaitQueueSteps):
         caller's transaction, after ``count_running``."""
         yield self._texts.change("update {s}.runs set slots = :slots where id = :run", run=run, slots=json.dumps([*counters]))
 
+    def has_running(self, run: int) -> Steps[bool]:
+        """Returns whether the start marker ``run`` holds concurrency slots. Runs outside a transaction."""
+        result = yield self._texts.sql("select 1 from {s}.runs where id = :run and slots is not null", run=run)
+        return bool(result.rows)
+
+    def copy_running(self, run: int, to: int) -> Steps[None]:
+        """Lets the start marker ``to`` hold the same concurrency slots as ``run``. Runs outside a transaction. Safe to
+        repeat."""
+        query = "update {s}.runs set slots = (select r.slots from {s}.runs r where r.id = :run) where id = :to"
+        yield self._texts.change(query, run=run, to=to)
+
     def sweep_counters(self) -> Steps[None]:
         """Deletes expired limit counters, and skips locked ones. Runs outside a transaction."""
         yield self._texts.change(
