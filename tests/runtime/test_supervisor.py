@@ -128,6 +128,15 @@ def exists(pid: int) -> bool:
         return False
 
 
+def lives_on(pid: int) -> bool:
+    """A process that was sent SIGKILL may still exist for a moment."""
+    try:
+        status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+    return not int(status["ShdPnd"], 16) & 1 << signal.SIGKILL - 1 and exists(pid)
+
+
 def test_the_supervisor_says_when_all_are_ready_and_drains_on_sigterm(family: Family) -> None:
     family.start({"does": "works"}, {"does": "works"})
     family.until(lambda: "running" in family.events())
@@ -174,7 +183,7 @@ def test_programs_outlive_only_a_child_that_stops_cleanly(
             (freeze if ending == "freeze" else lambda pid: os.kill(pid, signal.SIGKILL))(family.pids()[0])
             family.until(lambda: "child_died" in family.events() or family.let_pass(1))
             family.until(lambda: len(programs.read_text().split()) == 2)
-        assert exists(grandchild) if survives else family.until(lambda: not exists(grandchild))
+        assert lives_on(grandchild) is survives
     finally:
         family.signal(signal.SIGTERM)
         family.wait()
