@@ -22,6 +22,7 @@ MAY_READ_THE_CLOCK = {
     "explorer/blind/proving_b.py",  # they run without `waiting.py`, and detect hangs as it does
     "admin/test_stuck.py",
     "features/limits/test_limits.py",
+    "engine/worker/test_repeats.py",
     "engine/worker/test_suspects_exclusive.py",  # the clock is simulated
 }
 SKIPS = {"skip", "skipif", "xfail", "importorskip", "flaky"}
