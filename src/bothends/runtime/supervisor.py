@@ -1,6 +1,7 @@
 """The parent process of ``relay``, ``work`` and ``run``. It starts children as fresh interpreters, restarts those that die,
 kills those that no longer respond, and stops all within a time limit. As process 1 it also reaps orphans.
-The programs that a child has started are killed when it ends, unless it was stopped and has finished all its handlers.
+The programs that a child has started are killed when it ends, unless it was stopped or replaced after all its handlers
+had finished.
 
 It is one loop over sockets, and knows nothing about events. ``child_link.py`` says what the sockets carry. A child that is
 silent because a handler holds the GIL is left alone, and ``lease_renewer.py`` renews its leases meanwhile.
@@ -411,7 +412,8 @@ class Supervisor:
         self._hang_up(child)
         pid = child.process.pid if child.process else 0
         # The child's messages will run again, and must not overlap with the programs of their earlier runs.
-        if self._stop_by is None or code != 0 or child.has_successor or child.leaves_unfinished:
+        was_expected = self._stop_by is not None or child.has_successor
+        if not was_expected or code != 0 or child.leaves_unfinished:
             child.kill()
         child.programs = None
         child.process, child.unread, child.report = None, b"", ChildStatusReport(unready=["not running"])

@@ -233,6 +233,7 @@ def test_a_retry_waits_for_a_call_of_once_and_its_process_does_not_retire(
         may_end.set()
         until(lambda: not desk.rows("id", "parked"))
         assert (worker._in_flight.stalls(), retirement.is_asked) == ([], False)
+    assert (seen, desk.rows("id", "dead_letters")) == (["call"], [])
 
 
 def status_of(desk: Desk) -> Steps[Any]:
