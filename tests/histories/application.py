@@ -6,7 +6,7 @@ from datetime import datetime, timedelta
 from types import ModuleType
 
 from bothends import ForeignJson, Limit, Permanent, Retry, Service, Unavailable, event
-from tests.histories import trips
+from tests.histories import payments, trips
 from tests.histories.clock import DAY_S, HOUR_S
 
 MODULE = "histories_application"
@@ -70,6 +70,12 @@ class Release:
     suffix: str = ""
     """Ends the name of the function ``refund``."""
     has_saga: bool = False
+    has_payments: bool = False
+
+    @property
+    def cashier(self):
+        """The full name of the consumer of payments."""
+        return payments.RENAMED_CONSUMER if self.consumer("orders").is_renamed else payments.CONSUMER
 
     @property
     def saga(self):
@@ -95,9 +101,9 @@ class Release:
         return self.with_consumer(replace(consumer, handlers=tuple(one for one in consumer.handlers if one != handler)))
 
 
-def declare(release, urls, failures, runs):
+def declare(release, urls, failures, runs, provider):
     """Makes ``release`` the code of commands and new processes. ``failures`` has, by label, what an event's handler raises.
-    ``runs`` counts the calls of handlers, by the consumer's first name and the key."""
+    ``runs`` counts the calls of handlers, by the consumer's first name and the key. ``provider`` has the payments, by key."""
     module = sys.modules[MODULE] = ModuleType(MODULE)
     vars(module).update(CLASS_OF)
     keep = timedelta(seconds=OUTBOX_KEEP_S) if release.keeps else None
@@ -122,6 +128,8 @@ def declare(release, urls, failures, runs):
             consumer.on_dead(CLASS_OF[TYPE_OF[handler]])(_rejection(one.first_name))
     if release.has_saga:
         trips.declare(module, release.saga, failures, timedelta(seconds=INBOX_KEEP_S))
+    if release.has_payments:
+        payments.declare(module, release, provider, timedelta(seconds=INBOX_KEEP_S))
     return module
 
 

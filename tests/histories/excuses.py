@@ -146,7 +146,7 @@ def _repeat(world, excuse, effects):
 
 
 def used(ledger):
-    return {*ledger.given_up.values(), *ledger.repeated_by, *ledger.trips_excused_by}
+    return {*ledger.given_up.values(), *ledger.repeated_by, *ledger.trips_excused_by, *ledger.payments_excused_by}
 
 
 def purged(world):
@@ -209,6 +209,13 @@ def restored_trips(world, parts):
         trip.has_met_a_loss |= not world.ground.has_positions or ("shop" in parts and not trip.sent)
         if "stock" in parts:  # DECIDED_ANEW
             trip.outcomes.add("finished")
+
+
+def restored_payments(world, called_then):
+    """``RESTORED``: the database has forgotten the calls since its backup, which had only those of ``called_then``."""
+    for payment in world.ledger.payments.values():
+        if payment.idempotency_key:
+            payment.restores.append(payment.key not in called_then)
 
 
 def uneven_trip(world, trip, *, has_finished_undone):

@@ -16,6 +16,7 @@ KINDS = {
     "not_rejected": "a handler has made a dead letter, and its `on_dead` has no effect",
     "wrong_end": "an instance of a saga has ended twice, or in a way for which it had no cause",
     "half_done": "an instance of a saga has neither finished with all its effects, nor aborted and undone them",
+    "silent_doubt": "a message has ended, and nothing has reported its call with an unknown outcome",
     "crash": "a command, a relay or a worker has met an error that it did not expect, or hangs",
 }
 

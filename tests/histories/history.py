@@ -8,7 +8,7 @@ from collections import Counter
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from tests.histories import commands, excuses, oracle, repairs, trip_oracle
+from tests.histories import commands, excuses, oracle, payment_oracle, repairs, trip_oracle
 from tests.histories.clock import HOUR_S, MINUTE_S, Clock
 from tests.histories.faults import Fault
 from tests.histories.forking import Hang, in_fork, time_limit
@@ -86,6 +86,7 @@ class History:
                     look = repairs.repair(world)
                 look.check_nothing_is_hidden()
                 oracle.check_nothing_is_early(world)
+                payment_oracle.check_payments(world)
                 trip_oracle.check_trips(world)
                 world.note(f"effects: {' '.join(sorted(label for label, _ in world.effects()))}")
                 world.counts["effects"] = world.effects().total()

@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass
 
 from bothends.base.codecs import manifests, resent
-from tests.histories import trips
+from tests.histories import payments, trips
 from tests.histories.application import KEYS, OUTBOX_KEEP_S, TOPIC_OF, TYPE_OF
 
 
@@ -61,6 +61,9 @@ class Ledger:
         self.trips = {}
         """The instances of the saga, by key."""
         self.trips_excused_by = set()
+        self.payments = {}
+        """The provider's records, by key."""
+        self.payments_excused_by = set()
         self.records = 0
         self.loses_events = self.loses_manifests = False
         self.keeps = True
@@ -71,7 +74,7 @@ class Ledger:
 
     def confirmed(self, record, *, is_lost):
         self.records += 1
-        if record.topic.endswith(manifests.SUFFIX):
+        if record.topic.endswith(manifests.SUFFIX) or record.topic == payments.TOPIC:
             return
         if record.topic in trips.TOPICS:
             self._note_trip(record, is_lost)

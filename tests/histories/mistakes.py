@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 
 from bothends import Limit, SagaContext
 from bothends.base.timers import RelativeOrAbsoluteTime
+from bothends.cli import dead
 from bothends.service import Consumer
 from bothends.service.sagas import machine
 from bothends.stores.common.wait_queues import WaitQueueSteps
@@ -15,6 +16,7 @@ from bothends.stores.timers.timer_rows import TimerSteps
 from tests.histories import application, commands
 from tests.histories.forking import in_fork
 from tests.histories.history import begun
+from tests.histories.steps import STEPS
 
 
 def _falsify(command, change):
@@ -142,6 +144,12 @@ def a_saga_ends_twice(world):
     SagaContext.finish = lambda self, ended: plain(self, ended, ended)
 
 
+def a_discard_names_no_call(world):
+    dead.note_open_calls = lambda calls: None
+    STEPS["charges_are_retried"].take(world)
+    world.settle()
+
+
 MISTAKES = {
     none: None,
     the_inbox_forgets: "doubled",
@@ -164,6 +172,7 @@ MISTAKES = {
     on_dead_is_not_called: "not_rejected",
     a_saga_forgets_its_undos: "half_done",
     a_saga_ends_twice: "wrong_end",
+    a_discard_names_no_call: "silent_doubt",
 }
 _SHOWN_BY = {
     a_limit_forgets_its_slots: "lift_limit",
@@ -178,6 +187,7 @@ _SHOWN_BY = {
     on_dead_is_not_called: "failing_events",
     a_saga_forgets_its_undos: "abort_saga",
     a_saga_ends_twice: "saga_finishes",
+    a_discard_names_no_call: "discard",
 }
 """The step that follows a mistake, if it is not a reset."""
 

@@ -5,7 +5,7 @@ import shlex
 from collections import Counter
 
 from bothends.features.lost_events.missing_events import SILENT_S
-from tests.histories import oracle
+from tests.histories import oracle, payment_oracle
 from tests.histories.faults import Fault
 from tests.histories.ledger import effects_of
 
@@ -31,7 +31,7 @@ def repair(world):
         oracle.check_no_repeats(world)
         look.check_claims()
         printed = _printed(world, look, tries)
-        has_redriven = redrive(world, look.dead)
+        has_redriven = redrive(world, look.dead) | payment_oracle.resolve(world)
         if not _follow(world, printed, tries) and not has_redriven:
             break
     return look

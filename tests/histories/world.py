@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 from bothends import ConfigError
 from bothends.stores import open_store
 from bothends.stores.steps import Sql
-from tests.histories import application, commands, excuses, trips, wiring
+from tests.histories import application, commands, excuses, payments, trips, wiring
 from tests.histories.application import CLASS_OF, KEYS, REJECTIONS, TABLES, TOPIC_OF, Release
 from tests.histories.faults import Fault
 from tests.histories.ledger import Event, Ledger
@@ -22,9 +22,9 @@ _START_S = 3
 """How long a process takes to start."""
 
 
-def _without_saga(rows):
-    """``trip_oracle.py`` judges the saga and its receiver."""
-    return [row for row in rows if row["consumer"] not in trips.CONSUMERS]
+def _of_plain_events(rows):
+    """``trip_oracle.py`` judges the saga and its receiver, and ``payment_oracle.py`` the payments."""
+    return [row for row in rows if row["consumer"] not in (*trips.CONSUMERS, *payments.CONSUMERS)]
 
 
 class World:
@@ -41,13 +41,15 @@ class World:
         self.paused = set()
         """First names of consumers."""
         self.transcript = []
+        self.said = ""
+        """The notes and errors that the latest command has printed."""
         self.counts = Counter()
         self._crashes = []
         wiring.connect(ledger=self.ledger, note=self.note, crashed=self._crashes.append)
         self.declare(self.release)
         self.run("schema", "apply")
         self.run("topics", "create")
-        for service, table in (*TABLES.items(), ("stock", REJECTIONS), ("shop", trips.BOOKINGS)):
+        for service, table in (*TABLES.items(), ("stock", REJECTIONS), ("shop", trips.BOOKINGS), ("stock", payments.RECEIPTS)):
             self.sql(service, f"create table {table}")
 
     def note(self, line):
@@ -58,6 +60,7 @@ class World:
     def run(self, *arguments):
         """Returns the command's document, or None if the product refuses with a reason."""
         answer = commands.run(arguments)
+        self.said = answer.said
         if _READING.isdisjoint(arguments[:2]):
             self.note(f"$ bothends {shlex.join(arguments)}")
             self.counts["commands"] += 1
@@ -77,16 +80,16 @@ class World:
 
     def missing(self):
         found = self.read("missing", "list", "--service", "stock", "--limit", "10000")
-        return found | {part: _without_saga(found[part]) for part in ("events", "verified")}
+        return found | {part: _of_plain_events(found[part]) for part in ("events", "verified")}
 
     def dead_letters(self, *filters):
-        return _without_saga(self.read("dead", "list", "--service", "stock", "--limit", "10000", *filters))
+        return _of_plain_events(self.read("dead", "list", "--service", "stock", "--limit", "10000", *filters))
 
     def parked(self):
         """Returns the messages that wait in a consumer's database, each with its ``consumer`` and ``id``."""
         return [
             {"consumer": key["consumer"], "id": message["id"]}
-            for key in _without_saga(self.read("keys", "list"))
+            for key in _of_plain_events(self.read("keys", "list"))
             for message in self.read("keys", "show", key["key"], "--consumer", key["consumer"], "--topic", key["topic"])[
                 "waiting"
             ]
@@ -181,7 +184,7 @@ class World:
                 (self.ledger.moved_s if self.release.consumer_of(handler) else self.ledger.added_s)[handler] = time.time()
         self.has_had_limit |= any(consumer.is_limited for consumer in release.consumers)
         self.release, self.ledger.keeps = release, release.keeps
-        self._code = application.declare(release, self.ground.urls, self.failures, self.runs)
+        self._code = application.declare(release, self.ground.urls, self.failures, self.runs, self.ledger.payments)
 
     def start(self, *, relay=True, workers=True, adopt=False):
         """Starts what does not run. Returns False if a relay or worker refuses to."""

@@ -66,6 +66,10 @@ def note_deaths(world):
     for letter, entry in letters:
         if letter["reason"] == "sequence_gap":
             has_cause = any(one.may_be_lost or one.has_died or one.message.trait == "broken" for one in entry.earlier)
+        elif entry and entry.open_call:
+            has_cause = True
+            if letter["reason"] != "outcome_unknown" or entry.open_call not in letter["error"]:
+                ledger.fault("silent_doubt", f"{entry.label} is dead as {letter['reason']}: {letter['error']}")
         else:
             has_cause = entry and (entry.message.kind == "order" or entry.message.trait == "broken")
             has_cause = has_cause and letter["reason"] != "unavailable"
@@ -76,9 +80,21 @@ def note_deaths(world):
     return letters
 
 
+def resolve(world):
+    """Redrives the dead letters whose call the provider has recorded, with its result."""
+    for letter, entry in note_deaths(world):
+        if entry and entry.open_call and letter["reason"] == "outcome_unknown":
+            result = f'call=done:"{entry.open_call}"'
+            world.run("dead", "redrive", str(letter["id"]), "--consumer", letter["consumer"], "--effect", result, "--yes")
+            world.ledger.counts["resolved calls"] += 1
+            entry.open_call = None
+
+
 def redrive(world):
     """Repairs the broken messages, and redrives all dead letters but those of orders, whose rejection is final."""
     world.ledger.is_repaired = True
+    if "timeouts" in world.plan:
+        resolve(world)
     for letter, entry in note_deaths(world):
         if letter["consumer"] != ORDERS and not (entry and waits_for_lost_version(world.ledger, entry)):
             world.run("dead", "redrive", str(letter["id"]), "--consumer", letter["consumer"], "--yes")
@@ -160,6 +176,9 @@ def erase(world, label):
     with world.stopped("relay"):
         for _ in range(_ERASURES_MAX):  # "run this command again"
             answer = world.answer("erase", "--key", key, "--unhandled", "--yes")
+            for one in ledger.entries.values():
+                if one.open_call and one.open_call in answer.said and answer.document:
+                    one.open_call = None
             if answer.document is None or answer.status != 1:
                 break
             world.tick()

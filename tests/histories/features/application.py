@@ -35,12 +35,12 @@ def declare(module, plan, ledger):
     if "batch" in plan:
         work.handle(module.event, batch=True)(_batch_handler(ledger))
     else:
-        work.handle(module.event, effects="effects" in plan)(_handler(plan, ledger))
+        work.handle(module.event, effects=plan.has_effects)(_handler(plan, ledger))
     module.done = event("done")(make_dataclass("Done", []))
     for kind in ["request"] * ("ask" in plan) + ["step", "undo"] * ("saga" in plan):
         declared = command(kind, key="key", receiver="shop", topic="commands")(make_dataclass(kind.title(), _FIELDS))
         setattr(module, kind, declared)
-        work.handle(declared, effects="effects" in plan)(_handler(plan, ledger, None if kind == "undo" else module.done))
+        work.handle(declared, effects=plan.has_effects)(_handler(plan, ledger, None if kind == "undo" else module.done))
     if "ask" in plan:
         _declare_orders(module, plan)
     if "saga" in plan:
@@ -53,8 +53,10 @@ def _write(ctx, label, word="effect"):
 
 def _handler(plan, ledger, reply=None):
     def handle(job, ctx):
-        if "effects" in plan:
-            ctx.once("call", lambda key: ledger.call_provider(job.label) or key, result=str, if_unknown="repeat")
+        if ledger.avoids_call(job.label):
+            return
+        if plan.has_effects:
+            ctx.once("call", lambda key: ledger.call_provider(job.label, key=key) or key, result=str, if_unknown="repeat")
             ctx.begin()
         else:
             ledger.call_provider(job.label)

@@ -16,7 +16,8 @@ _LABEL = re.compile(rb'"label":"([^"]+)"')
 class Run(NamedTuple):
     at_s: float
     result: str
-    """``done``, ``refused`` (the provider is down) or ``failed``."""
+    """``done``, ``refused`` (the provider is down), ``failed``, ``timed out`` (after it took effect), or ``avoided`` (the
+    handler has not reached its call)."""
     not_sent: bool
 
 
@@ -38,6 +39,8 @@ class Entry:
     may_be_lost: bool = False
     """Whether an operator has given it up without being told whether it will run."""
     has_died: bool = False
+    open_call: str | None = None
+    """The idempotency key of its call that has timed out, until an operator has been told of that call."""
     idle_s: int = 0
     """For how long it has waited without a cause."""
 
@@ -89,7 +92,18 @@ class Ledger:
     def has_begun(self, entry, before_s=float("inf")):
         return any(not run.not_sent for run in entry.runs if run.at_s < before_s)
 
-    def call_provider(self, *labels):
+    def avoids_call(self, label):
+        """Returns whether the handler must return without its call, or raises Permanent if it must fail without it."""
+        entry = self.entries[label]
+        if entry.open_call is None:
+            return False
+        self.note(f"{entry.message.trait} before its call: {label}")
+        entry.runs.append(Run(self.now_s, "avoided", not_sent=True))
+        if entry.message.trait == "rejected":
+            raise Permanent("the order is cancelled")
+        return True
+
+    def call_provider(self, *labels, key=None):
         """One request, which is carried out for all of these messages or for none."""
         entries = [self.entries[label] for label in labels]
         error, not_sent = None, False
@@ -101,6 +115,8 @@ class Ledger:
         elif any(one.message.trait == "flaky" and all(run.result != "failed" for run in one.runs) for one in entries):
             error = ValueError("it fails once")
         result = "done" if error is None else "refused" if isinstance(error, Unavailable) else "failed"
+        if error is None and entries[0].message.times_out:
+            result, error, entries[0].open_call = "timed out", TimeoutError("the provider does not answer"), key
         self.note(f"{result}{', not sent' * not_sent}: {' '.join(f'{one.label} ({one.message.tenant})' for one in entries)}")
         self.counts[f"runs {result}"] += 1
         for one in entries:

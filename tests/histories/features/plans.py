@@ -11,7 +11,7 @@ WINDOW_S = 30
 WORK, TASKS, ORDERS, SAGA = "shop.work", "site.tasks.default", "shop.orders", "shop.checkout"
 _CONSUMER_OF = {"task": TASKS, "order": ORDERS, "start": SAGA}
 _SIDE = 5
-"""A prime whose square is at least the number of features."""
+"""A prime whose square is at least the number of features, less one."""
 ROUND = _SIDE * (_SIDE + 1)
 """Each round of so many seeds has every pair of features."""
 _COMMON = {"outage": 0.35, "limit_by": 0.2, "limit": 0.15, "flood": 0.2}
@@ -33,7 +33,12 @@ class Message:
     equals: str | None = None
     """The label of the task call that this one repeats, with the same arguments."""
     trait: str | None = None
-    """``broken`` fails until it is repaired, and ``flaky`` fails once."""
+    """``broken`` fails until it is repaired, and ``flaky`` fails once. The calls of ``cancelled`` and ``rejected``
+    take effect and time out. Their retries do not reach the call: they return, or fail for good."""
+
+    @property
+    def times_out(self):
+        return self.trait in ("cancelled", "rejected")
 
     @property
     def consumer(self):
@@ -64,6 +69,10 @@ class Plan:
         return any(feature in self for feature in ("priorities", "cancel", "unique"))
 
     @property
+    def has_effects(self):
+        return "effects" in self or "timeouts" in self
+
+    @property
     def kinds(self):
         return ["event", "task"] if self.has_tasks else ["event"]
 
@@ -91,14 +100,16 @@ def feature(function):
 
 def features_of(seed):
     """Lays the features out in a square, anew for each round. A seed takes one line of that square, and any two places are on
-    exactly one line, since the square's side is a prime."""
+    exactly one line, since the square's side is a prime. The last feature has no place. It joins the five lines of one
+    direction, which cover the square."""
     round_, line = divmod(seed, ROUND)
-    square = Random(round_).sample([*FEATURES, *[None] * (_SIDE**2 - len(FEATURES))], _SIDE**2)
+    *placed, last = FEATURES
+    square = Random(round_).sample([*placed, *[None] * (_SIDE**2 - len(placed))], _SIDE**2)
     slope, shift = divmod(line, _SIDE)
     places = [(shift, n) if slope == _SIDE else (n, (slope * n + shift) % _SIDE) for n in range(_SIDE)]
     dice = Random(f"{seed} common")
     chosen = {square[x * _SIDE + y] for x, y in places} | {name for name, chance in _COMMON.items() if dice.random() < chance}
-    return tuple(name for name in FEATURES if name in chosen)
+    return tuple(name for name in FEATURES if name in chosen or (name == last and slope == 0))
 
 
 def draw_plan(seed, features):
@@ -279,3 +290,21 @@ def erase(plan, dice):
     at_s = dice.randrange(20, TRAFFIC_S)
     recent = [one for one in plan.messages if one.at_s is not None and at_s - 20 < one.at_s < at_s and one.kind != "start"]
     plan.acts += [(at_s, "erase", one.label) for one in dice.sample(recent, min(2, len(recent)))]
+
+
+# What leaves a call open
+
+
+@feature
+def timeouts(plan, dice):
+    """At most one message of a key, since each one holds its key until an operator comes. Tasks, batch handlers and undos make
+    no such call."""
+    plan.add("timeouts", "event", _tenant(dice), dice.randrange(TRAFFIC_S))
+    kinds = ("request", "step") if "batch" in plan else ("request", "step", "event", "timer")
+    keys = set()
+    for one in plan.messages:
+        own_dice = Random(f"{plan.seed} timeouts {one.label}")
+        if one.kind in kinds and one.key not in keys and (own_dice.random() < 0.3 or one.label.startswith("timeouts")):
+            one.trait = own_dice.choice(["cancelled", "rejected"])
+            keys.add(one.key)
+    plan.acts += [(at_s, "resolve") for at_s in (dice.randrange(20, TRAFFIC_S), TRAFFIC_S + 10)]

@@ -18,6 +18,7 @@ PROMISES = {
     "not_cancelled": "a call that has not begun can be cancelled",
     "revived": "a message that was cancelled, erased or dropped does not run",
     "rejected_and_done": "`on_dead` is not called where an effect may have happened",
+    "silent_doubt": "a call that has timed out is reported as `outcome_unknown`, and its caller is not told that it has failed",
     "not_withdrawn": "a step with an undo does not begin after its deadline",
     "half_done": "an instance of a saga ends once, and has its step's effect if and only if it has finished",
     "forgotten": "`consumers forget` refuses while something is owed to the consumer",
@@ -118,6 +119,8 @@ def check_end(ledger):
             _check_priority(ledger, entry)
     for start in ledger.of(SAGA):
         step, _ = _parts_of(ledger, start)
+        if _count_timeouts(step) and ledger.notes[start.label, "StepFailed"]:
+            ledger.fault("silent_doubt", f"{start.label} has got `StepFailed`")
         timed_out_s = min(ledger.notes[start.label, "TimedOut"], default=float("inf")) + _LATE_S
         if not ledger.has_begun(step, timed_out_s) and (late := [run for run in step.runs if run.at_s >= timed_out_s]):
             ledger.fault("not_withdrawn", f"{step.label} runs {late[0].at_s - timed_out_s + _LATE_S:.0f} s after `TimedOut`")
@@ -135,9 +138,15 @@ def check_results(world):
                 world.ledger.fault("wrong_result", f"{entry.label} is {status}")
 
 
+def _count_timeouts(entry):
+    return sum(run.result == "timed out" for run in entry.runs)
+
+
 def _check_message(ledger, entry):
     label = entry.label
-    if len(entry.effects) > 1:
+    if entry.open_call:
+        ledger.fault("silent_doubt", f"nothing has named the call of {label}")
+    if len(entry.effects) > 1 or _count_timeouts(entry) > 1:
         ledger.fault("doubled", label)
     if is_owed(ledger, entry):
         ledger.fault("lost", label)
@@ -149,7 +158,9 @@ def _check_message(ledger, entry):
         ledger.fault("rejected_and_done", label)
     may_pass = "hold" not in ledger.plan and "sequence" not in ledger.plan
     for one in entry.earlier:
-        is_excused = one.may_be_lost or (may_pass and (one.has_died or one.message.trait == "broken"))
+        is_excused = one.may_be_lost or (
+            may_pass and not one.message.times_out and (one.has_died or one.message.trait == "broken")
+        )
         if entry.effects and one.effects and entry.effects[0] < one.effects[0] and not is_excused:
             ledger.fault("overtaken", f"{one.label} by {label}")
 

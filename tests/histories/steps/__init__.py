@@ -3,7 +3,19 @@
 To add one, write it with ``@step`` in the module of its kind. If it gives something up, it names a rule of ``excuses.py``.
 """
 
-from tests.histories.steps import age, operators, postgresql, releases, sagas, scheduled, servers, traffic
+from tests.histories.steps import age, operators, payments, postgresql, releases, sagas, scheduled, servers, traffic
 from tests.histories.steps.step import STEPS, NotPossible
 
-__all__ = ["STEPS", "NotPossible", "age", "operators", "postgresql", "releases", "sagas", "scheduled", "servers", "traffic"]
+__all__ = [
+    "STEPS",
+    "NotPossible",
+    "age",
+    "operators",
+    "payments",
+    "postgresql",
+    "releases",
+    "sagas",
+    "scheduled",
+    "servers",
+    "traffic",
+]

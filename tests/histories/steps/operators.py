@@ -3,9 +3,10 @@
 import time
 from datetime import UTC, datetime
 
-from tests.histories import excuses, oracle, repairs, trips
+from tests.histories import excuses, oracle, payment_oracle, repairs, trips
 from tests.histories.application import KEYS
 from tests.histories.clock import MINUTE_S
+from tests.histories.payments import CONSUMERS as CASHIERS
 from tests.histories.steps.step import require, step
 
 _EVERYTHING = "100d"
@@ -70,17 +71,24 @@ def reset(world, consumer, to):
 @step
 def redrive(world):
     letters = world.dead_letters()
-    require(letters or world.failures)
+    require(letters or world.failures or payment_oracle.letters(world))
     repairs.mend_causes(world)
     repairs.redrive(world, letters)
+    payment_oracle.resolve(world)
 
 
 @step
 def discard(world):
     consumer = _chosen(world)
     letters = world.dead_letters("--consumer", consumer.full_name)
-    require(letters)
-    if world.change("dead", "discard", *(str(letter["id"]) for letter in letters), "--consumer", consumer.full_name):
+    of_payments = payment_oracle.letters(world)
+    require(letters or of_payments)
+    for letter in of_payments:
+        if world.change("dead", "discard", str(letter["id"]), "--consumer", letter["consumer"]):
+            payment_oracle.given_up(world, letter["key"])
+    if letters and world.change(
+        "dead", "discard", *(str(letter["id"]) for letter in letters), "--consumer", consumer.full_name
+    ):
         for letter in letters:
             excuses.discarded(world, consumer, world.ledger.events[letter["message_id"]])
 
@@ -94,6 +102,8 @@ def skip(world):
         if key["consumer"] == trips.RECEIVER:
             world.ledger.trip_of(key["key"]).outcomes.add("StepFailed")
         world.change("keys", "skip", key["key"] or key["message_id"], "--consumer", key["consumer"], "--topic", key["topic"])
+        if key["consumer"] in CASHIERS:
+            payment_oracle.check_named(world, key["key"])
 
 
 @step
@@ -104,8 +114,11 @@ def drop(world):
     def waiting():
         return {one["id"] for one in world.parked() if one["consumer"] == consumer.full_name}
 
-    require(waiting())
+    cashiers = {key["consumer"] for key in payment_oracle.retrying(world)}
+    require(waiting() or cashiers)
     with world.stopped(relay=False):
+        for cashier in cashiers:  # these have begun, so they must stay
+            world.change("consumers", "drop", cashier)
         before = waiting()
         if answer := world.change("consumers", "drop", consumer.full_name):
             gone = before - waiting()
@@ -120,6 +133,7 @@ def erase(world):
     with world.stopped(workers=False):
         answer = world.change("erase", "--key", KEYS[0], "--unhandled")
         if is_erased := answer and answer["erased"]:
+            payment_oracle.given_up(world, KEYS[0])
             oracle.check_erased(world, KEYS[0])
     if is_erased:
         events = world.ledger.events

@@ -16,6 +16,8 @@ class Backup(NamedTuple):
     parts: dict
     release: Release
     paused: frozenset
+    called: frozenset
+    """The keys of the payments whose call had been made."""
 
 
 @step(in_triples=True)
@@ -60,7 +62,8 @@ def topics_are_deleted(world):
 def take_backup(world):
     """Of both databases and the broker. Like every backup of a busy service, it has events that wait in the outbox."""
     world.traffic()
-    world.backup = Backup(world.ground.back_up(), world.release, frozenset(world.paused))
+    called = frozenset(key for key, payment in world.ledger.payments.items() if payment.idempotency_key)
+    world.backup = Backup(world.ground.back_up(), world.release, frozenset(world.paused), called)
 
 
 @step(in_triples=True)
@@ -95,6 +98,7 @@ def restore(world, part, *, recovers=False, **how):
     if "stock" in parts:
         world.paused = set(world.backup.paused)
         excuses.restored_consumer(world, world.backup.release)
+        excuses.restored_payments(world, world.backup.called)
     if parts == {"stock"}:
         _read_again(world)
     excuses.restored_trips(world, parts)
