@@ -42,7 +42,7 @@ class Payment:
     charges: int = 0
     """How often money has moved. The provider does not detect a repeat."""
     is_reported: bool = False
-    """Whether a dead letter with the reason ``outcome_unknown``, or a command that has ended the message, has named the call."""
+    """Whether an ``outcome_unknown`` dead letter, or a command that has ended the message, has named the call."""
     restores: list = field(default_factory=list)
     """For each restore of ``stock`` since the call, whether the backup was older than the call."""
 
