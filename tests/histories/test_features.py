@@ -13,6 +13,7 @@ FOUND = [
     "18 limit_by flood sequence",
     "120 outage tenant_down priorities",
     "197 limit_by outage saga",
+    "34 sequence timeouts",
 ]
 
 

@@ -9,6 +9,7 @@ Only a result, ``NOT_DONE`` or an operator closes a call. Otherwise the message 
 """
 
 import shlex
+from collections.abc import Container
 from dataclasses import dataclass, field
 
 from bothends.core.consuming import OutcomeUnknown
@@ -45,6 +46,8 @@ class OpenCall:
     """The policy with which the latest run has reached the call, or None if it has not."""
     was_raised: bool = False
     """Whether the handler's latest run got an exception which says that the outcome is unknown."""
+    is_passed: bool = False
+    """Whether the handler has gone on to another call or to its transaction, after this call had failed."""
 
     def as_error(self, ending: str = "") -> OutcomeUnknown:
         """Returns the error of the dead letter. ``ending`` is a clause that says how the message would have ended."""
@@ -75,11 +78,10 @@ class MessageCalls:
     taken_ordinals: set[int] = field(default_factory=set)
     """The numbers from which the ids of events that are stored with the calls' results were derived."""
 
-    def note_begun(self) -> None:
-        """Notes that the handler has begun its transaction. If it fails from now on, it does not fail in one of its calls."""
-        for call in self.open.values():
-            if call.policy == "repeat":
-                call.policy = None
+    def note_going_on(self, running: Container[str] = ()) -> None:
+        """Notes that the handler goes on. If it fails from now on, it does not fail in a call that has already ended."""
+        for call in list(self.open.values()):
+            call.is_passed = call.policy is not None and call.name not in running
 
     def find_held(self) -> OpenCall | None:
         """Returns an open call that no later run can resolve."""
@@ -88,11 +90,11 @@ class MessageCalls:
     def find_unreached(self) -> OpenCall | None:
         return next((call for call in list(self.open.values()) if call.policy is None), None)
 
-    def find_preventing_success(self) -> OpenCall | None:
-        """Returns an open call because of which the message must not count as handled."""
-        return next((call for call in list(self.open.values()) if not call.was_raised), None)
+    def find_preventing_success(self, running: Container[str] = ()) -> OpenCall | None:
+        """Returns an open call because of which the message must not count as handled. ``running`` ones may still return."""
+        return next((call for call in list(self.open.values()) if not (call.was_raised or call.name in running)), None)
 
     def find_preventing_failure(self, *, is_command: bool) -> OpenCall | None:
         """Returns an open call because of which the message must not count as failed."""
-        others = (call for call in list(self.open.values()) if is_command or call.policy != "repeat")
+        others = (call for call in list(self.open.values()) if is_command or call.policy != "repeat" or call.is_passed)
         return self.find_held() or next(others, None)

@@ -103,6 +103,10 @@ class ExternalCallRow(NamedTuple):
     """What the function of a completed call has added to its transaction (``base/codecs/call_outputs.py``)."""
     age_s: float = 0.0
     """Seconds since the first call that may have reached the other system."""
+    is_open: bool = False
+    """Whether it is unknown if the call took effect."""
+    decided_s: float | None = None
+    """Seconds since an operator's decision, if the call has not been made since."""
 
 
 class RecordedCall(NamedTuple):

@@ -5,6 +5,7 @@ import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from datetime import timedelta
 
 import pytest
 
@@ -64,6 +65,45 @@ def test_events_of_the_function_are_added_again_under_their_ids(shop, on_a_threa
     assert published(shop.desk) == [(name, ids[name][-1]) for name in names]
     assert (len(ids["inside"]), len({id for _, id in published(shop.desk)})) == (1, len(names))
     assert (ids["after"][0] == ids["after"][1]) != retry_emits_first
+
+
+def test_an_event_of_the_handlers_own_thread_is_not_doubled_by_a_call_that_ran_meanwhile(desk):
+    def handler(_, ctx):
+        with ThreadPoolExecutor(1) as pool:
+            began = threading.Event()
+            emitting = pool.submit(lambda: began.wait(HANG_S) and ctx.emit(Booked("side")))
+            ctx.once("label", lambda key: began.set() or emitting.result(), result=str)
+            began.set()
+        if ctx.attempt == 1:
+            raise Transient("a later step fails")
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=False)
+    shop.deliver()
+    shop.retry()
+    assert [key for key, _ in published(desk)] == ["side"]
+
+
+def test_events_of_threads_in_two_concurrent_calls_are_each_added_once(desk):
+    both = threading.Barrier(2, timeout=HANG_S)
+
+    async def handler(_, ctx):
+        def buy(name):
+            both.wait()
+            ctx.emit(Booked(name))
+            both.wait()
+            return name
+
+        async def call(name):
+            await ctx.once(name, lambda key: asyncio.get_running_loop().run_in_executor(None, buy, name), result=str)
+
+        await asyncio.gather(call("a"), call("b"))
+        if ctx.attempt == 1:
+            raise Transient("a later step fails")
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=True)
+    shop.deliver()
+    shop.retry()
+    assert sorted(key for key, _ in published(desk)) == ["a", "b"]
 
 
 @pytest.mark.parametrize("replies_itself", [False, True])
@@ -160,3 +200,19 @@ def test_a_result_that_a_coroutine_gets_after_its_timeout_is_stored(desk):
     shop.deliver()
     shop.retry()
     assert (shop.ending(), shop.desk.rows("state, runs", "effects")) == (HANDLED, [("completed", 1)])
+
+
+def test_a_function_may_begin_the_transaction_and_set_a_timer(desk):
+    def handler(_, ctx):
+        def buy(key):
+            ctx.begin()
+            desk.note(ctx)
+            ctx.timers.set(Booked("later"), name=desk.service.name, after=timedelta(days=9))
+            return "label"
+
+        ctx.once("label", buy, result=str)
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=False)
+    shop.deliver()
+    timers = desk.sql(f"select count(*) from {desk.table('timers')} where name = :name", name=desk.service.name)
+    assert (shop.ending(), desk.effects(), timers) == (HANDLED, ["1"], [(1,)])

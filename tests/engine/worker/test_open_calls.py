@@ -1,11 +1,17 @@
 """However a message ends, a ``ctx.once`` call with an unknown outcome makes it a dead letter with that reason."""
 
+import asyncio
+from contextlib import suppress
 from datetime import timedelta
+from unittest.mock import patch
 
 import pytest
 
 from bothends import NOT_DONE, EffectNotAllowed, NotSent, Permanent, Transient
 from bothends.admin import keys
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.running.once import effect_key
+from bothends.engine.handling.running.runner import SyncHandlerRunner
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspect
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.errors import OperatorCommandRefused
@@ -13,6 +19,8 @@ from bothends.engine.repairs.redrive import decision, redrive
 from bothends.stores.rows import ExternalCallPrimaryKey
 from tests.engine.worker.calling import Provider, Shop
 from tests.engine.worker.conftest import Booked
+from tests.engine.worker.working import move_loop_clock
+from tests.waiting import HANG_S
 
 HELD, HANDLED = (["outcome_unknown"], ["held"]), ([], [])
 ANN = AuditActor("ann", "")
@@ -50,10 +58,11 @@ def leave_open_call(shop, **options):
     shop.deliver()
 
 
-def cut_off_a_call(desk):
+def cut_off_a_call(desk, key="k"):
     """Leaves what a stop leaves: a row of the call, and no other trace of the run."""
     effect = ExternalCallPrimaryKey(desk.config.number, "orders", "1", "charge")
-    desk.run(desk.store.effects.start(effect, key="k", worker="stopped", lease_s=-1))
+    desk.run(desk.store.effects.start(effect, key=key, worker="stopped", lease_s=-1))
+    return effect
 
 
 def redriven(shop, *decisions):
@@ -73,7 +82,7 @@ def test_a_retry_that_does_not_reach_the_call(shop, retry):
 
 
 @pytest.mark.parametrize("options", [{"effects": False}, {"event": Booked}], ids=["without effects", "removed"])
-@pytest.mark.parametrize("left", ["parked", "cut off"])
+@pytest.mark.parametrize("left", ["parked", "cut off", "cut off after its error"])
 def test_a_release_that_has_changed_the_handler(shop, options, left):
     if left == "parked":
         leave_open_call(shop)
@@ -81,9 +90,11 @@ def test_a_release_that_has_changed_the_handler(shop, options, left):
     if left == "parked":
         shop.retry()
     else:
-        cut_off_a_call(shop.desk)
+        effect = cut_off_a_call(shop.desk)
+        if left == "cut off after its error":
+            shop.desk.run(shop.desk.store.effects.mark_unknown(effect, runs=1, error="TimeoutError"))
         config = shop.desk.config
-        config.suspects.interrupted = shop.desk.run(shop.desk.store.effects.in_progress(config.number))
+        config.suspects.interrupted = shop.desk.run(shop.desk.store.effects.undecided(config.number))
         shop.deliver(shop.desk.record("0", "other"), shop.desk.record("1"))
     assert shop.ending() == HELD
 
@@ -229,3 +240,162 @@ def test_a_wrong_bound_is_refused_before_the_call(shop, if_unknown, bound):
     shop.deliver()
     assert (provider.keys, shop.desk.rows("name", "effects")) == ([], [])
     assert shop.desk.rows("error", "dead_letters")[0][0].startswith(f"{EffectNotAllowed.__name__}: ctx.once('charge') got")
+
+
+@pytest.mark.parametrize("decided_after_h", [1, 48], ids=["decided in time", "decided late"])
+def test_an_operators_repeat_does_not_outlast_the_bound(shop, decided_after_h):
+    provider = Provider(TimeoutError(), NotSent("down"), "receipt")
+    shop.declare(charging(shop, provider, "repeat", repeat_within=DAY), attempts=1)
+    shop.deliver()
+    shop.desk.forward(decided_after_h * 3600)
+    shop.declare(charging(shop, provider, "repeat", repeat_within=DAY))
+    redriven(shop, "charge=repeat")
+    shop.retry(after_s=25 * 3600)
+    assert (len(provider.keys), shop.ending()) == (2, HELD)
+
+
+@pytest.mark.parametrize(("error", "ending"), [(KeyError("401"), HELD), (TimeoutError(), HANDLED)])
+def test_a_caught_error_of_the_lookup_decides_only_if_it_is_a_timeout(shop, error, ending):
+    leave_open_call(shop)
+
+    def script(ctx):
+        with suppress(Exception):
+            yield shop.once(ctx, "charge", Provider("receipt"), Provider(error))
+
+    shop.declare(script)
+    shop.retry()
+    assert shop.ending() == ending
+
+
+def test_an_event_that_dies_in_another_call_than_its_repeat_is_held(shop):
+    def script(ctx):
+        with suppress(TimeoutError):
+            yield shop.once(ctx, "charge", Provider(TimeoutError()), "repeat")
+        yield shop.once(ctx, "reserve", Provider(Permanent("sold out")))
+
+    shop.declare(script)
+    shop.deliver()
+    assert shop.ending() == HELD
+
+
+def test_a_handlers_decision_holds_for_a_duplicate_without_an_inbox(shop):
+    provider = Provider(TimeoutError())
+
+    def script(ctx):
+        if not provider.keys:
+            with suppress(TimeoutError):
+                yield shop.once(ctx, "charge", provider)
+
+    shop.declare(script, inbox=False)
+    shop.deliver()
+    shop.deliver()
+    assert shop.ending() == HANDLED
+
+
+def test_the_decision_of_a_completed_function_about_its_own_call_holds_for_the_retry(desk):
+    def handler(_, ctx):
+        def pay(key):
+            with suppress(TimeoutError):
+                ctx.once("first", Provider(TimeoutError()), result=str)
+            return "by invoice"
+
+        ctx.once("pay", pay, result=str)
+        if ctx.attempt == 1:
+            raise Transient("a later step fails")
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=False)
+    shop.deliver()
+    shop.retry()
+    assert shop.ending() == HANDLED
+
+
+@pytest.mark.parametrize(("by", "ending"), [("group", HELD), ("wait_for", HANDLED), ("timeout in a group", HANDLED)])
+def test_a_cancellation_decides_only_if_the_handler_has_cancelled_the_call_itself(desk, by, ending):
+    async def handler(_, ctx):
+        began = asyncio.Event()
+
+        async def charge(key):
+            began.set()
+            if by != "group":
+                move_loop_clock(10)
+            await asyncio.Event().wait()
+
+        async def reserve():
+            await began.wait()
+            raise Permanent("sold out")
+
+        async def charge_in_time():
+            async with asyncio.timeout(9):
+                await ctx.once("charge", charge, result=str)
+
+        try:
+            if by == "wait_for":
+                await asyncio.wait_for(ctx.once("charge", charge, result=str), 9)
+            async with asyncio.TaskGroup() as group:
+                group.create_task(charge_in_time())
+                if by == "group":
+                    group.create_task(reserve())
+        except* (Permanent, TimeoutError):
+            ctx.emit(Booked("rejected"))
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=True)
+    shop.deliver()
+    assert shop.ending() == ending
+
+
+def test_an_attempt_waits_for_a_call_that_gather_has_left_running(desk):
+    async def handler(_, ctx):
+        began, has_failed = asyncio.Event(), asyncio.Event()
+
+        async def charge(key):
+            began.set()
+            await has_failed.wait()
+            ctx.emit(Booked("charged"))
+            return "receipt"
+
+        async def fail():
+            await began.wait()
+            raise NotSent("down")
+
+        try:
+            await asyncio.gather(ctx.once("charge", charge, result=str), fail())
+        finally:
+            has_failed.set()
+
+    Shop(desk.declare(handler, effects=True), is_async=True).deliver()
+    assert [(state, outputs is not None) for state, outputs in desk.rows("state, outputs", "effects")] == [("completed", True)]
+
+
+def test_a_call_that_an_earlier_run_of_this_process_still_makes_is_not_looked_up(shop):
+    find = Provider(NOT_DONE)
+    shop.declare(charging(shop, Provider("receipt"), find), timeout_s=HANG_S)
+    desk = shop.desk
+    desk.config.running_calls.add(effect := cut_off_a_call(desk, effect_key(desk.config.id_name, "orders", "1", "charge")))
+
+    def end_the_call(seconds):
+        desk.run(desk.store.effects.complete(effect, result=b'"first"'))
+        desk.config.running_calls.discard(effect)
+        return asyncio.sleep(0) if shop.is_async else None
+
+    with patch.object(AsyncHandlerRunner if shop.is_async else SyncHandlerRunner, "pause", staticmethod(end_the_call)):
+        shop.deliver()
+    assert (find.keys, shop.ending()) == ([], HANDLED)
+
+
+def test_a_new_call_in_another_task_waits_until_the_open_call_is_reached(desk):
+    shop = Shop(desk, is_async=True)
+    leave_open_call(shop)
+    paused = asyncio.Event()
+
+    async def handler(_, ctx):
+        async def charge():
+            await paused.wait()
+            await shop.once(ctx, "charge", Provider("receipt"), "repeat")
+
+        await asyncio.gather(shop.once(ctx, "reserve", Provider("seat")), charge())
+
+    desk.declare(handler, effects=True, timeout_s=HANG_S)
+    pause = AsyncHandlerRunner.pause
+    with patch.object(AsyncHandlerRunner, "pause", lambda runner, seconds: paused.set() or pause(runner, seconds)):
+        shop.retry()
+    assert shop.ending() == HANDLED

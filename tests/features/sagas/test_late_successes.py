@@ -69,6 +69,16 @@ def test_a_success_is_reported_if_the_saga_aborts_without_having_heard_of_it(wor
     )
 
 
+@pytest.mark.parametrize("world", ["sqlite"], indirect=True)
+def test_a_step_that_the_aborting_handler_sends_is_meant_to_succeed(world):
+    def notify(e, s):
+        s.send(Book("a"), undo=None)
+        s.abort()
+
+    play(world.deploy(start=notify), "ships")
+    assert world.rows()[0].record.instance.is_closed
+
+
 def test_the_finding_delays_no_undo_and_stays_until_it_is_resolved(world, bothends):
     play(world.deploy(start=start), "")
     bothends("sagas", "abort", "trips", "t", "--yes")

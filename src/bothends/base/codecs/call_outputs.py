@@ -17,10 +17,15 @@ class CallOutputs(msgspec.Struct, omit_defaults=True):
     reply: OutboxRow | None = None
     postponed_writes: list[bytes] = []
     """What the consumer's ORM adapter writes once the transaction has begun, in its own encoding."""
+    caught_calls: list[str] = []
+    """The names of the function's own ``ctx.once`` calls whose unknown outcome it has caught."""
+
+
+_EMPTY = CallOutputs()
 
 
 def encode_outputs(outputs: CallOutputs) -> bytes | None:
-    return msgspec.json.encode(outputs) if outputs.events or outputs.reply or outputs.postponed_writes else None
+    return msgspec.json.encode(outputs) if outputs != _EMPTY else None
 
 
 def decode_outputs(stored: bytes | None) -> CallOutputs:

@@ -55,7 +55,7 @@ class OtherWorkersClaims:
             runs = yield from config.store.inbox.markers(config.number, config.worker)
         else:
             runs = yield from config.open_runs()
-        config.suspects.interrupted = yield from config.store.effects.in_progress(config.number)
+        config.suspects.interrupted = yield from config.store.effects.undecided(config.number)
         self.has_markers = bool(runs)
         claims = self._select_claims(runs)
         suspected = {run.id for run in runs} - {run.id for run in claims}

@@ -42,7 +42,8 @@ class OutgoingSagaMessage(NamedTuple):
 def note_late_success(step: SagaStepRecord) -> SagaStepRecord:
     """Returns a step of an aborted instance, marked for an operator if it is done and has no undo. The step must have been
     given up before its result arrived: a handler that aborts after it has received the success has decided."""
-    return replace(step, trouble="late_success") if step.status == "done" and step.undo is None else step
+    is_late = step.status == "done" and step.undo is None and not step.is_sent_with_abort
+    return replace(step, trouble="late_success") if is_late else step
 
 
 @dataclass(slots=True)
@@ -89,8 +90,12 @@ class SagaStateChange:
         self.update(steps=(*steps[:place], changed, *steps[place + 1 :]))
 
     def abort(self) -> None:
+        sent = {message.step for message in self.outgoing}
         steps = (
-            note_late_success(step) if step.is_given_up else replace(step, is_given_up=True) for step in self.instance.steps
+            note_late_success(step)
+            if step.is_given_up
+            else replace(step, is_given_up=True, is_sent_with_abort=step.undo is None and step.name in sent)
+            for step in self.instance.steps
         )
         self.update(stage="aborted", waits=(), steps=tuple(steps))
         self.index = SagaStepLookupTable(self.instance.steps)

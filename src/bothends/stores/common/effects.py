@@ -12,13 +12,17 @@ from bothends.stores.steps import Sql, Steps
 _ROW = "consumer = :consumer and message_id = :message_id and source = :source and name = :name"
 IS_CALL = f"name not in {RESERVED_NAMES} and substr(name, 1, 6) <> '(ask) '"
 """The SQL condition for the rows of ``ctx.once`` calls. The others are requests made with ``ask``, and bookkeeping."""
-IS_OPEN = "(state in ('unknown', 'in_progress') or state <> 'completed' and coalesce(decided_by, '') = 'repeat')"
-"""The SQL condition for a call that may or may not have taken effect. An operator who allows a repeat has not found out."""
+IS_OPEN = (
+    "(state <> 'completed' and case coalesce(decided_by, '') when 'repeat' then true when 'handler' then false "
+    "else state in ('unknown', 'in_progress') end)"
+)
+"""The SQL condition for a call that may or may not have taken effect. An operator who allows a repeat has not found out, and a
+handler that has caught the call's error and succeeded has decided."""
 HAS_NO_CALLS = (
     f"not exists (select 1 from {{s}}.effects where consumer = :consumer and message_id = :id and source = :source "
     f"and {IS_CALL})"
 )
-_INTERRUPTED_MAX = 100_000
+_UNDECIDED_MAX = 100_000
 
 
 class ExternalCallSteps:
@@ -64,15 +68,17 @@ class ExternalCallSteps:
         result = yield self._sql(
             "select state, key, result, error, runs, state = 'in_progress' and worker <> :worker and "
             f"lease_until > {{leaseclock}} and lease_until <= {{lease:lease_s}}, {{left:lease_until}}, outputs, "
-            f"{{age:started_at}} from {{s}}.effects where {_ROW}",
+            f"{{age:started_at}}, {IS_OPEN}, case when worker = '' then {{age:changed_at}} end "
+            f"from {{s}}.effects where {_ROW}",
             effect,
             worker=worker,
             lease_s=2 * lease_s,
         )
         if not result.rows:
             return None
-        state, key, value, error, runs, leased, left_s, outputs, age_s = result.rows[0]
-        return ExternalCallRow(state, key, value, error, runs, bool(leased), float(left_s) if leased else 0.0, outputs, age_s)
+        state, key, value, error, runs, leased, left_s, outputs, age_s, is_open, decided_s = result.rows[0]
+        left_s = float(left_s) if leased else 0.0
+        return ExternalCallRow(state, key, value, error, runs, bool(leased), left_s, outputs, age_s, bool(is_open), decided_s)
 
     def of_messages(self, consumer: int, names: Collection[tuple[str, str]]) -> Steps[list[RecordedCall]]:
         """Returns the ``ctx.once`` calls of these messages (source, id), sorted by name. Runs in or outside a transaction."""
@@ -99,28 +105,40 @@ class ExternalCallSteps:
         )
         return bool(result.rows[0][0])
 
-    def in_progress(self, consumer: int) -> Steps[set[tuple[str, str]]]:
-        """Returns the consumer's messages (source, id) that have a call in progress, whether or not its worker is alive."""
-        result = yield self._texts.sql(  # the inner query reads only the index of the calls in progress
+    def undecided(self, consumer: int) -> Steps[set[tuple[str, str]]]:
+        """Returns the consumer's messages (source, id) that have a call in progress, or one whose outcome is unknown and about
+        which nobody has decided."""
+        result = yield self._texts.sql(  # each inner query reads only a partial index
             "select source, message_id from (select consumer, source, message_id from {s}.effects "
-            f"where state = 'in_progress' order by worker limit {_INTERRUPTED_MAX}) calls where consumer = :consumer",
+            f"where state = 'in_progress' order by worker limit {_UNDECIDED_MAX}) running where consumer = :consumer "
+            "union all select source, message_id from (select source, message_id from {s}.effects "
+            f"where consumer = :consumer and state = 'unknown' and decided_by is null limit {_UNDECIDED_MAX}) ended",
             consumer=consumer,
         )
         return {(source, id) for source, id in result.rows}
 
-    def claim(self, effect: ExternalCallPrimaryKey, *, worker: str, lease_s: float, runs: int) -> Steps[int | None]:
+    def mark_decided(self, effect: ExternalCallPrimaryKey) -> Steps[None]:
+        """Stores that the handler has succeeded although it knew that the call's outcome is unknown. Runs in the handler's
+        transaction."""
+        query = f"update {{s}}.effects set state = 'unknown', decided_by = 'handler' where {_ROW} and state <> 'completed'"
+        yield self._texts.change(query, **effect._asdict())
+
+    def claim(
+        self, effect: ExternalCallPrimaryKey, *, worker: str, lease_s: float, runs: int, restarts: bool = False
+    ) -> Steps[int | None]:
         """Claims an external call for another attempt, if it is not completed and its count of ``runs`` is unchanged since it
-        was read. Returns the number of the new attempt, or None if another worker was faster. ``started_at`` stays the time of
-        the first call that may have been sent."""
+        was read. Returns the number of the new attempt, or None if another worker was faster. With ``restarts``, the call's age
+        counts from now."""
         result = yield from self._texts.change_returning(
             "update {s}.effects set state = 'in_progress', worker = :worker, runs = runs + 1, lease_until = {lease:lease_s}, "
-            "started_at = case when state = 'not_sent' and coalesce(decided_by, '') <> 'repeat' then {now} "
-            f"else started_at end, changed_at = {{now}} where {_ROW} and runs = :runs and state <> 'completed'",
+            "started_at = case when :restarts then {now} else started_at end, decided_by = nullif(decided_by, 'handler'), "
+            f"changed_at = {{now}} where {_ROW} and runs = :runs and state <> 'completed'",
             returning="runs",
             **self._params(effect),
             worker=worker,
             lease_s=lease_s,
             runs=runs,
+            restarts=restarts,
         )
         return int(result.rows[0][0]) if result.rows else None
 
@@ -164,7 +182,7 @@ class ExternalCallSteps:
         outcome has become known, or if a later attempt has begun."""
         yield self._sql(
             "update {s}.effects set state = 'unknown', error = :error, lease_until = null, changed_at = {now} "
-            f"where {_ROW} and runs = :runs and state in ('unknown', 'in_progress')",
+            f"where {_ROW} and runs = :runs and {IS_OPEN}",
             effect,
             runs=runs,
             error=error,

@@ -49,10 +49,12 @@ def _prefix(entity: VersionedEntityKey, version: int) -> str:
 
 def may_be_parked(texts: SqlBuilder, consumer: int, entity: VersionedEntityKey, version: int) -> Steps[bool]:
     """Returns whether this version of the entity arrived early and is parked, or may be among the parked messages of the
-    entity's key."""
+    entity's key, or the dead letter that holds that key."""
     parked = "exists (select 1 from {s}.parked where consumer = :consumer and topic = :topic"
     result = yield texts.sql(
-        f"select {parked} and key > :low and key < :high and not keyed) or {parked} and key = :key and keyed)",
+        f"select {parked} and key > :low and key < :high and not keyed) or {parked} and key = :key and keyed) or exists "
+        "(select 1 from {s}.blocked_keys where consumer = :consumer and topic = :topic and key = :key and keyed "
+        "and state = 'held')",
         consumer=consumer,
         topic=entity.topic,
         key=entity.key.encode(),

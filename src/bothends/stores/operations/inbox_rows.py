@@ -131,7 +131,7 @@ def decide(
     """Stores an operator's verdict on one external call, and the call's ``result`` if it is completed. Runs in the caller's
     transaction."""
     yield admin.sql(
-        f"update {{s}}.effects set state = :state, decided_by = :verdict, changed_at = {{now}}, result = case "
+        f"update {{s}}.effects set state = :state, decided_by = :verdict, worker = '', changed_at = {{now}}, result = case "
         f"when :state = 'completed' then cast(:result as {{type:blob}}) else result end where {OF_MESSAGE} and name = :name",
         **message._asdict(),
         name=name,

@@ -52,6 +52,9 @@ class SagaStepRecord(Struct, frozen=True, omit_defaults=True, cache_hash=True, g
     """When the command or its undo was sent, or when it timed out."""
     due_s: float | None = None
     trouble: Literal["undo_failed", "outcome_unknown", "late_success"] | None = None
+    is_sent_with_abort: bool = False
+    """Whether the handler that aborted the instance has sent the step, which is then meant to succeed after the abort. Earlier
+    releases ignore this field, so it needs no higher format."""
 
     @property
     def is_awaited(self) -> bool:

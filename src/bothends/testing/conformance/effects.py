@@ -30,7 +30,7 @@ class ExternalEffectConformance(StoreConformanceBase):
         assert self.start(other, worker="w2") is None
         row = self.read(other)
         assert row is not None
-        assert row == ExternalCallRow("in_progress", "k1", None, "", 1, True, row.left_s, None, row.age_s)
+        assert row == ExternalCallRow("in_progress", "k1", None, "", 1, True, row.left_s, None, row.age_s, True)
         assert LEASE_S / 2 < row.left_s < LEASE_S + 1
         for others in (
             CHARGE._replace(consumer=2),
@@ -92,7 +92,7 @@ class ExternalEffectConformance(StoreConformanceBase):
         work.do(work.store.effects.fail(CHARGE, worker="w1", runs=1, state=state, error="no answer"))
         row = self.read(work)
         assert row is not None
-        assert row == ExternalCallRow(state, "k1", None, "no answer", 1, False, age_s=row.age_s)
+        assert row == ExternalCallRow(state, "k1", None, "no answer", 1, False, age_s=row.age_s, is_open=state == "unknown")
 
     def test_a_late_failure_does_not_touch_a_later_run(self, work: Work, workers: Callable[[], Work]) -> None:
         """Fails: a worker that was presumed dead wakes up, and its timeout marks a call as unknown although the call has since
@@ -119,7 +119,7 @@ class ExternalEffectConformance(StoreConformanceBase):
         self.start(work, label := CHARGE._replace(name="label"))
         assert work.do(effects.complete(label, result=b"1", outputs=b"{}"))
         assert not work.do(effects.is_first_run(1, name, key))
-        assert (work.do(effects.in_progress(1)), work.do(effects.in_progress(2))) == ({name}, set())
+        assert (work.do(effects.undecided(1)), work.do(effects.undecided(2))) == ({name}, set())
 
         work.do(effects.mark_unknown(CHARGE, runs=2, error="of another attempt"))
         work.do(effects.mark_unknown(CHARGE, runs=1, error="no answer"))
@@ -127,4 +127,7 @@ class ExternalEffectConformance(StoreConformanceBase):
         found = [(call.name, call.is_open, call.error, call.outputs) for call in work.do(effects.of_messages(1, [name]))]
         assert found == [("charge", True, "no answer", None), ("label", False, "", b"{}")]
         assert work.do(effects.of_messages(1, [("other", "m1")])) == []
-        assert work.do(effects.in_progress(1)) == set()
+        assert work.do(effects.undecided(1)) == {name}
+        work.do(effects.mark_decided(CHARGE))
+        assert work.do(effects.undecided(1)) == set()
+        assert not any(call.is_open for call in work.do(effects.of_messages(1, [name])))

@@ -13,6 +13,7 @@ from typing import Any, cast
 from bothends.base.contexts import RUNNING, AsyncBatchContext
 from bothends.core.consuming import HandlerTimeout
 from bothends.engine.handling.running.context_variables import create_run_context
+from bothends.engine.handling.running.effects_scope import EffectsHandlerScope
 from bothends.engine.handling.running.missing_awaits import AwaitTrackingContext, note_unfinished
 from bothends.engine.handling.running.orm import OrmAdapter
 from bothends.engine.handling.running.runner_core import HandlerRunnerBase, end_if_forked
@@ -176,6 +177,8 @@ class AsyncHandlerRunner(HandlerRunnerBase[AsyncConnection]):
                 await call()
             finally:
                 end_if_forked(self.process)
+                if isinstance(effects := RUNNING.get(), EffectsHandlerScope) and not self._is_overdue():
+                    await effects.wait_for_running_calls()
             if (finishing := orm.finish()) is not None:
                 await finishing
         finally:

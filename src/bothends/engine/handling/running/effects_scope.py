@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from functools import partial
+from operator import attrgetter
 from typing import Any
 
 from bothends.base.codecs.call_outputs import CallOutputs
@@ -58,8 +60,16 @@ class EffectsHandlerScope(HandlerScope):
         """What the ORM adapter must write when the handler has returned, in the adapter's own encoding."""
         self._is_reading = False
         self._calls = delivery.calls = delivery.calls or MessageCalls()
+        # A stored event keeps its id, so no other event may derive the same one, even if this run emits in another order.
+        self._taken_ordinals.update(dict.fromkeys(self._calls.taken_ordinals))
         self._running_functions: dict[int, tuple[CallOutputs, ...]] = {}
         """The value of ``_CALL_OUTPUTS`` in each running function that was called with the run's context variables."""
+        self._task = asyncio.current_task() if runner.is_async else None
+        self._added_ordinals: set[int] = set()
+        self._stored_events: list[OutboxRow] = []
+        self._events_of_threads: list[OutboxRow] = []
+        """The events that were added again with a stored result, and those of threads without the run's context variables.
+        Such a thread's event may be stored with a call that it does not belong to, so equal ones from both lists are one."""
         config = runner.config
         self._effects = OnceCallExecutor(
             config.store.effects,
@@ -74,6 +84,7 @@ class EffectsHandlerScope(HandlerScope):
             timeout_s=config.consumer.timeout_s,
             waiting=config.waiting_calls,
             calls=self._calls,
+            running_calls=config.running_calls,
             unstored_results=config.unstored_results,
             has_on_dead=bool(config.consumer.on_dead_handlers),
             key_digest=(digest := digest_keys(delivery)),
@@ -106,29 +117,20 @@ class EffectsHandlerScope(HandlerScope):
 
     def _find_enclosing_calls(self) -> tuple[CallOutputs, ...]:
         """Returns the outputs of the calls whose functions the caller is running in. A thread that a function has started has
-        none of the run's context variables, so it counts for the handler's running call if there is only one."""
+        none of the run's context variables, so it counts for every running call."""
         if (enclosing := _CALL_OUTPUTS.get()) or RUNNING.get() is not None:
             return enclosing
-        running = list(self._running_functions.values())
-        return running[0] if len(running) == 1 else ()
+        return tuple(outputs for enclosing in list(self._running_functions.values()) for outputs in enclosing)
 
     def emit(self, event: object, arguments: dict[str, Any]) -> str:
         self._require_handler_running("emit()")
-        ordinal = self._skip_taken_ordinals()
-        row = self.make_next_row(event, arguments)
+        ordinal, row = self._make_numbered_row(event, arguments)
+        if RUNNING.get() is None and not _CALL_OUTPUTS.get():
+            if (stored := _take_equal(self._stored_events, row)) is not None:
+                return stored.id
+            self._events_of_threads.append(row)
         self._add_event(ordinal, row)
         return row.id
-
-    def make_next_row(self, event: object, arguments: dict[str, Any]) -> OutboxRow:
-        self._skip_taken_ordinals()
-        return super().make_next_row(event, arguments)
-
-    def _skip_taken_ordinals(self) -> int:
-        """Returns the ordinal of the next event. A stored event keeps its id, so no other event may derive the same one, even
-        if this run emits in another order than the run that stored it."""
-        while self._emitted_count in self._calls.taken_ordinals:
-            self._emitted_count += 1
-        return self._emitted_count
 
     def _add_event(self, ordinal: int, row: OutboxRow) -> None:
         self._buffer_outbox_row(row)
@@ -150,8 +152,11 @@ class EffectsHandlerScope(HandlerScope):
 
     def _add_stored_outputs(self, stored: CallOutputs) -> None:
         for ordinal, row in stored.events:
-            self._calls.taken_ordinals.add(ordinal)
-            self._add_event(ordinal, row)
+            self._taken_ordinals.setdefault(ordinal, row)
+            if ordinal not in self._added_ordinals and _take_equal(self._events_of_threads, row) is None:
+                self._stored_events.append(row)
+                self._add_event(ordinal, row)
+            self._added_ordinals.add(ordinal)
         if stored.reply is not None and not self._replied:
             self._buffer_reply(stored.reply)
         for write in stored.postponed_writes:
@@ -188,14 +193,14 @@ class EffectsHandlerScope(HandlerScope):
     def _begin_transaction(self) -> Calls[Any]:
         self._require_no_transaction("begin()")
         try:
-            if (call := self._calls.find_preventing_success()) is not None:
+            if (call := self._calls.find_preventing_success(self._effects.running_names)) is not None:
                 raise call.as_error(NOT_REACHED)
             self._attached = yield from self._enter_transaction()
         except (Exception, Superseded) as error:
             self.failed = error
             raise
-        self.begun = True
-        self._calls.note_begun()
+        self.begun = self._effects.is_in_transaction = True
+        self._calls.note_going_on()
         self._attached.guard.emitted += self.rows_added
         return self._attached.orm.given(self._attached.connection.driver)
 
@@ -213,10 +218,26 @@ class EffectsHandlerScope(HandlerScope):
     def _call_once(self, name: str, call: Any, **options: Any) -> Any:
         try:
             refusal = partial(self._find_reason_to_refuse_call, name)
-            return (yield from self._effects.once(name, call, refusal=refusal, add_again=self._add_stored_outputs, **options))
+            options |= {"add_again": self._add_stored_outputs, "is_concurrent": self._is_beside_handler()}
+            return (yield from self._effects.once(name, call, refusal=refusal, **options))
         except (OutcomeUnknown, RunIsVoid) as error:
             self.failed = error
             raise
+        except BaseException:
+            if (open_call := self._calls.open.get(name)) is not None and open_call.was_raised:
+                for outputs in _CALL_OUTPUTS.get():
+                    outputs.caught_calls.append(name)
+            raise
+
+    def _is_beside_handler(self) -> bool:
+        """Returns whether the caller is a task or thread that the handler has started."""
+        return asyncio.current_task() is not self._task if self.runner.is_async else RUNNING.get() is None
+
+    def wait_for_running_calls(self) -> Any:
+        """Waits for the calls that the handler has left running, as ``asyncio.gather`` does after an error. Their results
+        would otherwise come too late for this run, and the retry would find them cut off."""
+        steps: Any = self._effects.wait_for_running_calls()
+        return self.runner.ask(steps, self)
 
     def _find_reason_to_refuse_call(self, name: str) -> Exception | None:
         """Returns the error with which a ``ctx.once`` call must be refused, or None. A call is refused once the handler has
@@ -346,3 +367,9 @@ class EffectsHandlerScope(HandlerScope):
         yield partial(self._attached.orm.leave, committed=False)
         for statement in self.runner.config.store.dialect.end_reading:
             yield partial(self._attached.connection.execute, statement)
+
+
+def _take_equal(rows: list[OutboxRow], row: OutboxRow) -> OutboxRow | None:
+    """Removes and returns the first of ``rows`` that has the same content as ``row``."""
+    content = attrgetter("type", "topic", "key", "body")
+    return next((rows.pop(index) for index, other in enumerate(rows) if content(other) == content(row)), None)

@@ -5,6 +5,7 @@ the open transaction. Handlers with ``effects=True`` begin it themselves (``effe
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import count
 from typing import Any, ClassVar, NoReturn, Protocol, cast
 
 from msgspec.structs import asdict
@@ -65,7 +66,8 @@ class HandlerScope:
         self._attached = attached
         self._delivery = delivery
         self._deliveries: Sequence[Delivery] = (delivery,)
-        self._emitted_count = 0
+        self._next_ordinal = 0
+        self._taken_ordinals: dict[int, OutboxRow | None] = {}
         self.expected: list[tuple[str, Any]] = []
         """The coroutines that the handler has received and must await, each with the name of the call that returned it."""
 
@@ -129,10 +131,18 @@ class HandlerScope:
             raise EffectNotAllowed(f"ctx.{what} before ctx.begin(): there is no transaction yet; read with ctx.reading()")
 
     def make_next_row(self, event: object, arguments: dict[str, Any]) -> OutboxRow:
-        row = self._make_row(self._delivery, self._emitted_count, event, arguments)
-        # Count the event even if a savepoint later takes it back, so that the next run derives the same ids.
-        self._emitted_count += 1
-        return row
+        return self._make_numbered_row(event, arguments)[1]
+
+    def _make_numbered_row(self, event: object, arguments: dict[str, Any]) -> tuple[int, OutboxRow]:
+        """Builds an event's row with the next free ordinal, and returns both. The ordinal stays taken even if a savepoint later
+        takes the event back, so that the next run derives the same ids."""
+        for ordinal in count(self._next_ordinal):
+            if ordinal not in self._taken_ordinals:
+                row = self._make_row(self._delivery, ordinal, event, arguments)
+                if self._taken_ordinals.setdefault(ordinal, row) is row:  # else another thread of the handler was faster
+                    break
+        self._next_ordinal = ordinal + 1
+        return ordinal, row
 
     def make_row_for(self, cause: object, event: object, arguments: dict[str, Any]) -> OutboxRow:
         """Builds the next outbox row for an event that is caused by ``cause``, one of this call's messages."""

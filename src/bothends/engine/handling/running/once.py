@@ -5,13 +5,13 @@ stored result and makes no call. If the process dies in between, the outcome is 
 do. ``core/effect_states.py`` makes that decision, and ``core/open_calls.py`` says what happens if no later run gets to it.
 """
 
+import asyncio
 import inspect
 import math
 import shlex
 import uuid
-from asyncio import CancelledError
 from collections.abc import Callable, Generator
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
@@ -28,7 +28,7 @@ from bothends.core.error_texts import describe_error
 from bothends.core.open_calls import UNFIT, MessageCalls, OpenCall
 from bothends.engine.handling.transactions.commands import SleepCommand
 from bothends.engine.handling.transactions.unstored_results import CallResult, UnstoredResults
-from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, Permanent, StoreUnavailable, Undecodable
+from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, Permanent, StoreUnavailable, Transient, Undecodable
 from bothends.stores.contract import ExternalCallSteps
 from bothends.stores.on_dead import RESERVED_NAMES
 from bothends.stores.rows import ExternalCallPrimaryKey, ExternalCallRow
@@ -108,6 +108,8 @@ class OnceCallExecutor:
     """Has one entry for each call, in all runs of the consumer, that is waiting for another worker's lease."""
     calls: MessageCalls = field(default_factory=MessageCalls)
     """Starts with the calls that earlier runs have left open, and is kept up to date."""
+    running_calls: set[ExternalCallPrimaryKey] = field(default_factory=set)
+    """The calls that any run of the consumer is making in this process."""
     unstored_results: UnstoredResults = field(default_factory=UnstoredResults)
     has_on_dead: bool = False
     """Whether the consumer has an ``on_dead`` callback, which reserves some names of calls."""
@@ -118,10 +120,13 @@ class OnceCallExecutor:
     earlier call may have happened."""
     _allowed_to_repeat: set[str] = field(default_factory=set)
     """The open calls that this run repeats by an operator's decision. A failure leaves them open, and the decision in force."""
+    is_in_transaction: bool = False
+    """Set once the handler has begun its transaction. If a call's function has done that, the call's result must commit or roll
+    back together with the function's writes."""
     answered: set[str] = field(default_factory=set)
     """The names of this run's calls that have returned or were permanently refused."""
     _used_names: set[str] = field(default_factory=set)
-    _running_names: set[str] = field(default_factory=set)
+    running_names: set[str] = field(default_factory=set)
 
     def once(
         self,
@@ -134,12 +139,13 @@ class OnceCallExecutor:
         repeat_within: timedelta | None = None,
         refusal: Callable[[], Exception | None] = lambda: None,
         add_again: Callable[[CallOutputs], None] = lambda outputs: None,
+        is_concurrent: bool = False,
     ) -> _Script:
         """Makes the call, or returns its stored result. The connection must not be in a transaction.
 
         ``refusal`` is called just before the call, and any error that it returns is raised. A run that gets a stored
-        result passes the outputs that were stored with it to ``add_again``. Also raises the errors of ``call``,
-        EffectNotAllowed, and OutcomeUnknown.
+        result passes the outputs that were stored with it to ``add_again``. ``is_concurrent`` says that the handler may be
+        making other calls meanwhile. Also raises the errors of ``call``, EffectNotAllowed, and OutcomeUnknown.
         """
         self._check_name_and_key(name, key)
         _check_signature(name, call)
@@ -152,7 +158,10 @@ class OnceCallExecutor:
             CallOutputs(),
         )
         if self.calls.open:
-            yield from self._refuse_if_it_may_replace_open_call(attempt)
+            self.calls.note_going_on(self.running_names)
+            yield from self._refuse_if_it_may_replace_open_call(attempt, is_concurrent=is_concurrent)
+        if attempt.effect in self.running_calls:
+            yield from self._wait_for_earlier_run(attempt.effect)
         run: int | None = yield from self._record_call_started(attempt.effect, attempt.key)
         if run is None:
             stored = yield from self._resume_earlier_call(attempt, add_again)
@@ -163,15 +172,17 @@ class OnceCallExecutor:
         if (refused := refusal()) is not None:
             yield from self._refuse_call(attempt.effect, run, refused)
         open_call = self.calls.open.setdefault(name, OpenCall(name, attempt.key, policy=attempt.policy))
-        self._running_names.add(name)
+        self.running_names.add(name)
+        self.running_calls.add(attempt.effect)
         try:
             with self.calling(attempt.effect):
                 encoded: bytes = yield from self._call_and_store_outcome(attempt, call, run, open_call)
         finally:
-            self._running_names.discard(name)
+            self.running_names.discard(name)
+            self.running_calls.discard(attempt.effect)
         return _decode_result(attempt.codec, encoded, name)
 
-    def _refuse_if_it_may_replace_open_call(self, attempt: _CallAttempt) -> _Script:
+    def _refuse_if_it_may_replace_open_call(self, attempt: _CallAttempt, *, is_concurrent: bool) -> _Script:
         """Raises OutcomeUnknown for a call with a new name while this run has not reached an open call, since a release may
         have renamed that call. Only a call that is always harmless to repeat may be made then."""
         if (own := self.calls.open.get(attempt.effect.name)) is not None:
@@ -180,9 +191,19 @@ class OnceCallExecutor:
             (attempt.policy != "repeat" or attempt.repeat_within_s < math.inf)
             and self.calls.find_unreached() is not None
             and (yield from self.steps.read(attempt.effect, worker=self.worker, lease_s=self.lease_s)) is None
-            and (unreached := self.calls.find_unreached()) is not None
         ):
-            raise unreached.as_error(f"The handler went on to the new call {attempt.effect.name!r}, which was not made")
+            # Another task of the handler may be about to reach the open call.
+            yield from _pause_while(self.calls.find_unreached, self.timeout_s / 2 if is_concurrent else 0.0)
+            if (unreached := self.calls.find_unreached()) is not None:
+                raise unreached.as_error(f"The handler went on to the new call {attempt.effect.name!r}, which was not made")
+
+    def _wait_for_earlier_run(self, effect: ExternalCallPrimaryKey) -> _Script:
+        """Waits until a thread or task of an earlier run in this process has ended the same call. Its row looks like that of a
+        call which was cut off."""
+        yield from _pause_while(lambda: effect in self.running_calls, self.timeout_s / 2)
+        if effect in self.running_calls:
+            raise Transient(f"an earlier attempt is still making the call {effect.name!r}; set a timeout on that call")
+        yield from self.unstored_results.store_for((effect.source, effect.message_id))
 
     def _record_call_started(self, effect: ExternalCallPrimaryKey, key: str) -> Steps[int | None]:
         return self.steps.start(effect, key=key, worker=self.worker, lease_s=self.lease_s, key_digest=self.key_digest)
@@ -192,11 +213,11 @@ class OnceCallExecutor:
         would be unknown if the handler ended now."""
         with self.calling(effect):
             yield from self._record_call_failed(effect, run, OutsideCallStatus.NOT_SENT, str(refused))
-        for _ in range(math.ceil(self.timeout_s / _WAIT_S)):
-            if not self._running_names:
-                break
-            yield SleepCommand(_WAIT_S)
+        yield from self.wait_for_running_calls()
         raise refused
+
+    def wait_for_running_calls(self) -> _Script:
+        return _pause_while(lambda: self.running_names, self.timeout_s)
 
     def _resume_earlier_call(
         self, attempt: _CallAttempt, add_again: Callable[[CallOutputs], None]
@@ -213,7 +234,11 @@ class OnceCallExecutor:
                 continue
             _check_same_call(row, attempt)
             state = OutsideCallStatus(row.state)
-            is_too_late = row.age_s > attempt.repeat_within_s
+            # An operator who allows a repeat after ``repeat_within`` has passed overrides it, so it starts again.
+            is_overridden = row.decided_s is not None and row.age_s - row.decided_s > attempt.repeat_within_s
+            is_too_late = ((row.decided_s or 0.0) if is_overridden else row.age_s) > attempt.repeat_within_s
+            if is_too_late and row.is_open and not row.leased:
+                state = OutsideCallStatus.UNKNOWN
             move = next_move(state, leased=row.leased, if_unknown="hold" if is_too_late else attempt.policy)
             if move is OutsideCallNextAction.RETURN:
                 result = _require_stored_result(row, effect.name)
@@ -230,14 +255,17 @@ class OnceCallExecutor:
                 if is_looked_up and (found := (yield from self._look_up_unknown_outcome(attempt, row, open_call))) is not None:
                     return found
             # The claim fails if anybody has made the call since the row was read, which would also outdate the lookup.
-            claimed: int | None = yield from self.steps.claim(effect, worker=self.worker, lease_s=self.lease_s, runs=row.runs)
+            restarts = is_overridden or (state is OutsideCallStatus.NOT_SENT and not row.is_open)
+            claimed: int | None = yield from self.steps.claim(
+                effect, worker=self.worker, lease_s=self.lease_s, runs=row.runs, restarts=restarts
+            )
             if claimed is None:
                 continue
             if move is OutsideCallNextAction.FIND_OUT:
                 del self.calls.open[effect.name]
             elif state in (OutsideCallStatus.UNKNOWN, OutsideCallStatus.IN_PROGRESS):
                 self._repeated_names.add(effect.name)
-            elif effect.name in self.calls.open:
+            elif row.is_open:
                 self._allowed_to_repeat.add(effect.name)
             return claimed
 
@@ -265,7 +293,8 @@ class OnceCallExecutor:
         """Stores the result as completed. Returns the result that counts, which is the first one that was stored. If this
         fails, the result stays in ``unstored_results``."""
         result = CallResult(attempt.effect, attempt.key, self.key_digest, value, encode_outputs(attempt.outputs))
-        self.unstored_results.add(result, self.steps)
+        if not self.is_in_transaction:
+            self.unstored_results.add(result, self.steps)
         self.calls.open.pop(attempt.effect.name, None)
         earlier = yield from result.store(self.steps)
         self.unstored_results.discard(attempt.effect)
@@ -280,7 +309,7 @@ class OnceCallExecutor:
             try:
                 found = yield UserFunctionCall(partial(attempt.if_unknown, attempt.key), attempt.outputs)
             except Exception as error:
-                open_call.was_raised = not (isinstance(error, Permanent) or is_not_sent(error))
+                open_call.was_raised = isinstance(error, TimeoutError)  # any other error is about the lookup, not the call
                 open_call.error = f"an unknown outcome; its lookup then failed with {describe_error(error, self.hide)}"
                 yield from self.steps.mark_unknown(attempt.effect, runs=row.runs, error=open_call.error)
                 raise
@@ -311,8 +340,8 @@ class OnceCallExecutor:
             open_call.was_raised = True
             yield from self._record_call_failed(effect, run, OutsideCallStatus.UNKNOWN, open_call.error)
             raise
-        except CancelledError:  # for example by the handler's own ``asyncio.timeout``
-            open_call.was_raised = True
+        except asyncio.CancelledError:
+            _note_cancellation(open_call)
             raise
         return (yield from self._store_result(attempt, stored))
 
@@ -339,6 +368,27 @@ class OnceCallExecutor:
         if key is not None and not 0 < len(key) <= KEY_MAX:
             raise EffectNotAllowed(f"an idempotency key must have 1 to {KEY_MAX} characters, not {len(key)}")
         self._used_names.add(name)
+
+
+def _pause_while(condition: Callable[[], object], most_s: float) -> _Script:
+    for _ in range(math.ceil(most_s / _WAIT_S)):
+        if not condition():
+            break
+        yield SleepCommand(_WAIT_S)
+
+
+def _note_cancellation(open_call: OpenCall) -> None:
+    """A handler that cancels its own call, as with ``asyncio.timeout``, knows that the outcome is unknown. But a task group
+    cancels its tasks when another one fails, and tells the handler only of that failure."""
+
+    def forget(task: asyncio.Task[Any]) -> None:
+        open_call.was_raised &= not task.cancelled()
+
+    open_call.was_raised = True
+    with suppress(RuntimeError):  # a plain handler has no event loop
+        # Only the names of its callbacks show that a task belongs to a group, of asyncio or of anyio.
+        if (task := asyncio.current_task()) is not None and "TaskGroup" in repr(task):
+            task.add_done_callback(forget)
 
 
 def _check_signature(name: str, call: Callable[[str], Any]) -> None:

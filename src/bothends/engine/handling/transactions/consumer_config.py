@@ -33,8 +33,8 @@ if TYPE_CHECKING:
     from bothends.service import Consumer, Handler
     from bothends.stores.contract import OutboxSteps
     from bothends.stores.inbox_types import UnfinishedHandlerRun
+    from bothends.stores.rows import ExternalCallPrimaryKey
     from bothends.stores.steps import Steps
-
 
 _NO_RETRY = Retry(attempts=1)
 
@@ -120,6 +120,8 @@ class ConsumerRuntime:
     context_extensions: Mapping[str, Callable[[Any], object]] = field(default_factory=dict)
     """The parts of a handler's ``ctx`` that features implement, by name. Each is called with the ``HandlerScope`` of the
     run."""
+    running_calls: set[ExternalCallPrimaryKey] = field(default_factory=set)
+    """The ``ctx.once`` calls that this process is making, also in runs that have ended."""
     unstored_results: UnstoredResults = field(default_factory=UnstoredResults)
     prepare_thread: Callable[[], None] = lambda: None
     """Called on the thread that creates a runner."""

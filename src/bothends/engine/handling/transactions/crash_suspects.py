@@ -59,7 +59,7 @@ class CrashSuspects:
         self._running: dict[int, set[Name]] = {}
         """The suspects of crowds that run now, by their lapses."""
         self.interrupted: Container[Name] = ()
-        """The messages that had a ``ctx.once`` call in progress when the start markers were read. A stop that cuts off such a
+        """The messages that had an open ``ctx.once`` call when the start markers were read. A stop that cuts off such a
         call leaves no marker, so the message comes back from the broker as if it were new."""
 
     def __len__(self) -> int:

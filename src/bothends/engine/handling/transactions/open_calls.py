@@ -14,12 +14,15 @@ from bothends.core.open_calls import MessageCalls, OpenCall
 from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery
 from bothends.stores.common.begun import WaitingMessageRunHistory
-from bothends.stores.rows import RecordedCall
+from bothends.stores.rows import ExternalCallPrimaryKey, RecordedCall
 from bothends.stores.steps import Steps
 
 _PROCESSED, _IGNORED, _DEAD = DeliveryOutcome.PROCESSED, DeliveryOutcome.IGNORED, DeliveryOutcome.DEAD
 _REASON = "outcome_unknown"
-NOT_REACHED = "The handler went on without resolving the call"
+NOT_REACHED = (
+    "The handler went on without resolving the call, and may do so again after a redrive, so if the call took effect, check "
+    "whether you must undo it by hand"
+)
 
 Outcomes = Sequence[tuple[Delivery, DeliveryOutcome]]
 
@@ -30,10 +33,15 @@ def read_calls(config: ConsumerRuntime, delivery: Delivery) -> Steps[MessageCall
 
 
 def _summarize(rows: Sequence[RecordedCall]) -> MessageCalls:
-    return MessageCalls(
+    outputs = [decode_outputs(row.outputs) for row in rows]
+    calls = MessageCalls(
         {row.name: OpenCall(row.name, row.key, row.error) for row in rows if row.is_open},
-        {ordinal for row in rows for ordinal, _ in decode_outputs(row.outputs).events},
+        {ordinal for stored in outputs for ordinal, _ in stored.events},
     )
+    # A completed call's function never runs again, so what it has decided about its own calls stands.
+    for name in calls.open.keys() & {name for stored in outputs for name in stored.caught_calls}:
+        calls.open[name].policy, calls.open[name].was_raised = "find_out", True
+    return calls
 
 
 def select_ending_with_calls(config: ConsumerRuntime, outcomes: Outcomes) -> Outcomes:
@@ -63,8 +71,8 @@ def _has_run_before(delivery: Delivery) -> bool:
 
 
 def find_forbidden_endings(config: ConsumerRuntime, outcomes: Outcomes) -> Steps[list[tuple[Delivery, FailureDecision]]]:
-    """Returns the messages whose outcome an open call forbids, each with the failure that it must have instead. Runs in the
-    transaction that would store these outcomes."""
+    """Returns the messages whose outcome an open call forbids, each with the failure that it must have instead. Records the
+    decisions of the handlers that have succeeded. Runs in the transaction that would store these outcomes."""
     unread = [delivery.name for delivery, _ in outcomes if delivery.calls is None and delivery.name[1]]
     rows_by_message: dict[tuple[str, str], list[RecordedCall]] = {}
     for row in (yield from config.store.effects.of_messages(config.number, unread)) if unread else ():
@@ -80,6 +88,9 @@ def find_forbidden_endings(config: ConsumerRuntime, outcomes: Outcomes) -> Steps
             ending = NOT_REACHED if outcome is _PROCESSED else "The message would now be ignored"
         if call is not None:
             forbidden.append((delivery, _build_failure(delivery, describe_error(call.as_error(ending), delivery.hide))))
+        elif outcome is not _DEAD:
+            for name in list(calls.open):
+                yield from config.store.effects.mark_decided(ExternalCallPrimaryKey(config.number, *delivery.name, name))
     return forbidden
 
 
