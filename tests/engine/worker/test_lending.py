@@ -525,7 +525,7 @@ def test_a_call_that_outlives_its_handler_keeps_no_loan(process: Process, monkey
     # As if the time for which a run waits for its calls had passed.
     monkeypatch.setattr("bothends.engine.handling.running.once._pause_while", lambda *_: (yield from ()))
     process.send(desk := process.consumer(handler, effects=True), 1)
-    until(lambda: desk.rows("reason", "dead_letters"))
+    until(lambda: handled(desk))
     until(lambda: not process.workers[desk]._slots._running)
     cut_all(desk)
     asyncio.run_coroutine_threadsafe(end_call(), process.loop).result(HANG_S)
