@@ -17,7 +17,7 @@ ERASED = {
     "blocked_keys": "consumer topic keyed key state next_at epoch lease_until worker since line turn",
     "dead_letters": "body headers error history key record_key keyed",
     "delayed": f"{_EVENT} seq lane deliver_at",
-    "effects": "result error key",
+    "effects": "result outputs error key",
     "held": f"{_EVENT} seq lane state passed attempts next_at reason error owner_request held_at",
     "inbox": "result",
     "kept": "events ids",

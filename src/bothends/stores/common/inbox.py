@@ -281,14 +281,15 @@ class InboxSteps(RateLimitSteps):
             week_s=7 * 86_400.0,
         )
         markers = yield from self._read_markers(consumer, worker)
-        if ended := [marker.id for marker in markers if marker.messages == NO_MESSAGES and not marker.alive]:
-            yield from self.unmark_start(ended)
-        return [marker for marker in markers if marker.messages != NO_MESSAGES]
+        if ended := [marker.id for marker in markers if _holds_only_slots(marker) and not marker.alive]:
+            query = "delete from {s}.runs where id in (select id from {s}.runs where id {any:runs} {skip})"
+            yield self._texts.change(query, runs=self._texts.values(ended))
+        return [marker for marker in markers if not _holds_only_slots(marker)]
 
     def markers(self, consumer: int, worker: str) -> Steps[list[UnfinishedHandlerRun]]:
         """Returns other workers' start markers like ``open_runs``, but deletes none. If there are too many, returns the newest,
         which include those of running handlers."""
-        return [marker for marker in (yield from self._read_markers(consumer, worker)) if marker.messages != NO_MESSAGES]
+        return [marker for marker in (yield from self._read_markers(consumer, worker)) if not _holds_only_slots(marker)]
 
     def _read_markers(self, consumer: int, worker: str) -> Steps[list[UnfinishedHandlerRun]]:
         result = yield self._texts.sql(
@@ -370,3 +371,7 @@ class InboxSteps(RateLimitSteps):
 
 def _names(names: Sequence[str], excluded: str) -> str:
     return json.dumps([name for name in dict.fromkeys(names) if name != excluded])
+
+
+def _holds_only_slots(marker: UnfinishedHandlerRun) -> bool:
+    return marker.alone and marker.messages == NO_MESSAGES

@@ -64,7 +64,7 @@ class EffectsHandlerScope(HandlerScope):
         self._taken_ordinals.update(dict.fromkeys(self._calls.taken_ordinals))
         self._running_functions: dict[int, tuple[CallOutputs, ...]] = {}
         """The value of ``_CALL_OUTPUTS`` in each running function that was called with the run's context variables."""
-        self._task = asyncio.current_task() if runner.is_async else None
+        self._task: asyncio.Task[Any] | None = asyncio.current_task() if runner.is_async else None
         self._added_ordinals: set[int] = set()
         self._stored_events: list[OutboxRow] = []
         self._events_of_threads: list[OutboxRow] = []
