@@ -46,6 +46,8 @@ class OpenCall:
     """The policy with which the latest run has reached the call, or None if it has not."""
     was_raised: bool = False
     """Whether the handler's latest run got an exception which says that the outcome is unknown."""
+    is_left_running: bool = False
+    """Whether the handler returned, or began its transaction, while the call was running. It then never learns the outcome."""
     is_passed: bool = False
     """Whether the handler has gone on to another call or to its transaction, after this call had failed."""
 
@@ -92,7 +94,8 @@ class MessageCalls:
 
     def find_preventing_success(self, running: Container[str] = ()) -> OpenCall | None:
         """Returns an open call because of which the message must not count as handled. ``running`` ones may still return."""
-        return next((call for call in list(self.open.values()) if not (call.was_raised or call.name in running)), None)
+        undecided = (call for call in list(self.open.values()) if call.is_left_running or not call.was_raised)
+        return next((call for call in undecided if call.name not in running), None)
 
     def find_preventing_failure(self, *, is_command: bool) -> OpenCall | None:
         """Returns an open call because of which the message must not count as failed."""

@@ -83,6 +83,23 @@ def test_an_event_of_the_handlers_own_thread_is_not_doubled_by_a_call_that_ran_m
     assert [key for key, _ in published(desk)] == ["side"]
 
 
+def test_equal_events_of_two_successive_calls_stay_two(desk):
+    def handler(_, ctx):
+        def buy(key):
+            with ThreadPoolExecutor(1) as pool:
+                return pool.submit(ctx.emit, Booked("same")).result()
+
+        ctx.once("a", buy, result=str)
+        if ctx.attempt == 1:
+            raise Transient("the next step fails")
+        ctx.once("b", buy, result=str)
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=False)
+    shop.deliver()
+    shop.retry()
+    assert [key for key, _ in published(desk)] == ["same", "same"]
+
+
 def test_events_of_threads_in_two_concurrent_calls_are_each_added_once(desk):
     both = threading.Barrier(2, timeout=HANG_S)
 

@@ -6,13 +6,16 @@ import contextlib
 import logging
 import operator
 import socket
+import subprocess
 import sys
 import threading
 import uuid
 from collections.abc import Callable, Iterator
 from functools import partial
+from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 
 from bothends import Retry
@@ -294,3 +297,25 @@ def test_a_consumer_with_too_many_stuck_threads_can_retire(desk: Desk, broker: M
         worker.retire()
         until(worker._slots.have_ended.is_set)
     assert Stage.current.errors.pop().startswith("too_many_handlers_stuck")
+
+
+@real_time
+def test_the_programs_in_a_shell_of_an_interrupted_handler_end_before_its_retry(
+    desk: Desk, broker: MemoryBroker, tmp_path: Path
+) -> None:
+    noted = tmp_path / "pid"
+
+    def handler(event: Placed, ctx: Any) -> None:
+        subprocess.run(["sh", "-c", f"sleep 600 & echo $! > {noted}; wait"], timeout=10 * HANG_S)
+
+    desk.declare(handler, effects=True, retry=Retry(attempts=1))
+    with working(desk, broker) as worker:
+        program = psutil.Process(int(until(lambda: noted.exists() and noted.read_text())))
+        try:
+            time_out(worker)
+            until(lambda: desk.rows("reason", "dead_letters"))
+            with contextlib.suppress(psutil.NoSuchProcess):
+                until(lambda: program.status() == psutil.STATUS_ZOMBIE)
+        finally:
+            with contextlib.suppress(psutil.NoSuchProcess):
+                program.kill()

@@ -399,3 +399,44 @@ def test_a_new_call_in_another_task_waits_until_the_open_call_is_reached(desk):
     with patch.object(AsyncHandlerRunner, "pause", lambda runner, seconds: paused.set() or pause(runner, seconds)):
         shop.retry()
     assert shop.ending() == HANDLED
+
+
+@pytest.mark.parametrize("ends", ["before the return", "after the return", "after begin"])
+@pytest.mark.parametrize("answer", [TimeoutError(), "receipt"], ids=["times out", "returns"])
+def test_a_call_that_gather_has_left_running_is_not_decided_and_nothing_follows_it(desk, ends, answer):
+    later = Provider("shipped")
+
+    async def handler(_, ctx):
+        began, may_end = asyncio.Event(), asyncio.Event()
+
+        async def charge(key):
+            began.set()
+            await may_end.wait()
+            return Provider(answer)(key)
+
+        async def reserve(key):
+            await began.wait()
+            raise Permanent("sold out")
+
+        async def pay():
+            await ctx.once("charge", charge, result=str)
+            if ends == "after the return":
+                await shop.once(ctx, "ship", later)
+
+        paying = asyncio.create_task(pay())
+        with suppress(Permanent):
+            await asyncio.gather(paying, ctx.once("reserve", reserve, result=str))
+        may_end.set()
+        if ends == "before the return":
+            await asyncio.wait([paying])
+        elif ends == "after begin":
+            await ctx.begin()
+            raise Permanent("a later step fails")
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=True)
+    shop.deliver()
+    assert later.keys == []
+    if answer == "receipt":
+        assert ("charge", "completed") in desk.rows("name, state", "effects")
+    else:
+        assert shop.ending() == HELD

@@ -17,10 +17,11 @@ grace period, it can also overlap when the partition moves to another worker.
 
 import time
 from collections.abc import Callable, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 
 from bothends.base.system.interrupts import interrupt
+from bothends.base.system.thread_programs import Program, find_programs, kill_programs
 from bothends.core.consuming import HandlerStuck, HandlerTimeout
 from bothends.engine.handling.transactions.verdict import StalledConnectionSide
 from bothends.engine.worker.host_state import AbandonedThreadCalls, StuckThreadKeyLease
@@ -58,7 +59,11 @@ class AbandonedThread:
     """The ``ctx.once`` calls that the thread is making now."""
     cause: str
     checked_at_s: float
+    began_s: float
+    """When the run that has timed out began."""
     waited_s: float = 0.0
+    programs: set[Program] = field(default_factory=set)
+    """The programs that a run without a transaction had started when it was interrupted."""
     is_interrupted: bool = False
     is_in_call: bool = False
     """Whether ``effects`` had any call at the last check."""
@@ -68,6 +73,14 @@ class AbandonedThread:
     """The start marker that holds the thread's slots of concurrency limits. The slot that has taken over sets it."""
     stuck_error: HandlerStuck | None = None
     """Set when a thread with a ``key`` is stuck."""
+
+    def interrupt_once(self) -> None:
+        """Interrupts the thread unless that was done before, so that it can clean up. Its programs are noted first, because the
+        cleanup of ``subprocess.run`` kills only a shell, after which that shell's programs cannot be found."""
+        if not self.is_interrupted:
+            if self.key is not None and not self.effects:
+                self.programs |= find_programs(self.thread_id, within_s=time.monotonic() - self.began_s)
+            self.is_interrupted = interrupt(self.thread_id)
 
     def is_awaited(self) -> bool:
         return self.key is not None and not self.has_ended and self.stuck_error is None
@@ -105,14 +118,16 @@ class AbandonedThreadWatcher:
         config = self._shared.config
         culprit = timed_out.culprits[0]
         cause = f"the handler ran longer than timeout_s={config.timeout_of(culprit.handler):g}"
+        began_s = timed_out.work.deadline_s - config.timeout_of(culprit.handler)
         key = culprit.queue if culprit.effects else None
-        late = self.by_slot[slot] = AbandonedThread(thread_id, key, effects, cause, time.monotonic())
+        late = self.by_slot[slot] = AbandonedThread(thread_id, key, effects, cause, time.monotonic(), began_s)
         self._host.abandoned_calls[late] = AbandonedThreadCalls(effects, config.worker, config.lease_s)
-        late.is_interrupted = interrupt(thread_id)
+        late.interrupt_once()
         return late
 
     def note_ended(self, slot: object) -> None:
         if (late := self.by_slot.pop(slot, None)) is not None:
+            kill_programs(late.programs)  # they must not overlap the retry
             late.has_ended = True
             self._host.withheld_keys.pop(late, None)
             del self._host.abandoned_calls[late]
@@ -148,7 +163,7 @@ class AbandonedThreadWatcher:
         now_s = time.monotonic()
         is_silent = self._host.clock.watch_for_silence()() is not StalledConnectionSide.NONE
         for late in self.by_slot.values():
-            late.is_interrupted = late.is_interrupted or interrupt(late.thread_id)  # only once, so that it can clean up
+            late.interrupt_once()
             late.waited_s += 0.0 if is_silent else min(now_s - late.checked_at_s, _STEP_MAX_S)
             late.checked_at_s = now_s
             # A thread cannot be interrupted during a ``ctx.once`` call, so its grace period starts anew after the call.

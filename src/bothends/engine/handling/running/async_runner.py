@@ -178,7 +178,7 @@ class AsyncHandlerRunner(HandlerRunnerBase[AsyncConnection]):
             finally:
                 end_if_forked(self.process)
                 if isinstance(effects := RUNNING.get(), EffectsHandlerScope) and not self._is_overdue():
-                    await effects.wait_for_running_calls()
+                    await effects.finish_running_calls()
             if (finishing := orm.finish()) is not None:
                 await finishing
         finally:

@@ -58,7 +58,7 @@ class EffectsHandlerScope(HandlerScope):
         """What the handler has emitted while it had no transaction."""
         self.postponed_writes: list[bytes] = []
         """What the ORM adapter must write when the handler has returned, in the adapter's own encoding."""
-        self._is_reading = False
+        self._is_reading = self._has_returned = False
         self._calls = delivery.calls = delivery.calls or MessageCalls()
         # A stored event keeps its id, so no other event may derive the same one, even if this run emits in another order.
         self._taken_ordinals.update(dict.fromkeys(self._calls.taken_ordinals))
@@ -66,10 +66,11 @@ class EffectsHandlerScope(HandlerScope):
         """The value of ``_CALL_OUTPUTS`` in each running function that was called with the run's context variables."""
         self._task: asyncio.Task[Any] | None = asyncio.current_task() if runner.is_async else None
         self._added_ordinals: set[int] = set()
-        self._stored_events: list[OutboxRow] = []
-        self._events_of_threads: list[OutboxRow] = []
-        """The events that were added again with a stored result, and those of threads without the run's context variables.
-        Such a thread's event may be stored with a call that it does not belong to, so equal ones from both lists are one."""
+        self._stored_events: list[tuple[OutboxRow, bool]] = []
+        """The events that were added again with a stored result, each with whether it is among the ``shared_ids``."""
+        self._events_of_threads: list[tuple[OutboxRow, bool]] = []
+        """The events of threads without the run's context variables, each with whether no call was running. Such an event may
+        have been stored with a call that it does not belong to, and must then not be added twice."""
         config = runner.config
         self._effects = OnceCallExecutor(
             config.store.effects,
@@ -126,9 +127,12 @@ class EffectsHandlerScope(HandlerScope):
         self._require_handler_running("emit()")
         ordinal, row = self._make_numbered_row(event, arguments)
         if RUNNING.get() is None and not _CALL_OUTPUTS.get():
-            if (stored := _take_equal(self._stored_events, row)) is not None:
+            running = len(self._running_functions)
+            if (stored := _take_same(self._stored_events, row, is_ownerless=not running)) is not None:
                 return stored.id
-            self._events_of_threads.append(row)
+            self._events_of_threads.append((row, not running))
+            for outputs in self._find_enclosing_calls() if running > 1 else ():
+                outputs.shared_ids.append(row.id)
         self._add_event(ordinal, row)
         return row.id
 
@@ -151,10 +155,12 @@ class EffectsHandlerScope(HandlerScope):
             outputs.postponed_writes.append(write)
 
     def _add_stored_outputs(self, stored: CallOutputs) -> None:
+        shared_ids = set(stored.shared_ids)
         for ordinal, row in stored.events:
             self._taken_ordinals.setdefault(ordinal, row)
-            if ordinal not in self._added_ordinals and _take_equal(self._events_of_threads, row) is None:
-                self._stored_events.append(row)
+            is_shared = row.id in shared_ids
+            if ordinal not in self._added_ordinals and _take_same(self._events_of_threads, row, is_ownerless=is_shared) is None:
+                self._stored_events.append((row, is_shared))
                 self._add_event(ordinal, row)
             self._added_ordinals.add(ordinal)
         if stored.reply is not None and not self._replied:
@@ -192,6 +198,10 @@ class EffectsHandlerScope(HandlerScope):
 
     def _begin_transaction(self) -> Calls[Any]:
         self._require_no_transaction("begin()")
+        if _CALL_OUTPUTS.get():
+            self._effects.is_in_transaction = True
+        elif self._effects.running_names:  # their results must be stored outside the transaction
+            yield self._wait_for_running_calls
         try:
             if (call := self._calls.find_preventing_success(self._effects.running_names)) is not None:
                 raise call.as_error(NOT_REACHED)
@@ -199,7 +209,7 @@ class EffectsHandlerScope(HandlerScope):
         except (Exception, Superseded) as error:
             self.failed = error
             raise
-        self.begun = self._effects.is_in_transaction = True
+        self.begun = True
         self._calls.note_going_on()
         self._attached.guard.emitted += self.rows_added
         return self._attached.orm.given(self._attached.connection.driver)
@@ -233,18 +243,33 @@ class EffectsHandlerScope(HandlerScope):
         """Returns whether the caller is a task or thread that the handler has started."""
         return asyncio.current_task() is not self._task if self.runner.is_async else RUNNING.get() is None
 
-    def wait_for_running_calls(self) -> Any:
-        """Waits for the calls that the handler has left running, as ``asyncio.gather`` does after an error. Their results
-        would otherwise come too late for this run, and the retry would find them cut off."""
+    async def finish_running_calls(self) -> None:
+        """Waits for the calls that a coroutine handler has left running, as ``asyncio.gather`` does after an error. Their
+        results would otherwise come too late for this run. Only their functions may still use ``ctx``."""
+        if self._effects.running_names:
+            self._has_returned = True
+            try:
+                await self._wait_for_running_calls()
+            finally:
+                self._has_returned = False
+
+    def _wait_for_running_calls(self) -> Any:
         steps: Any = self._effects.wait_for_running_calls()
         return self.runner.ask(steps, self)
+
+    def _is_too_late(self) -> bool:
+        return self.over or (self._has_returned and not self._find_enclosing_calls())
+
+    def _require_handler_running(self, what: str) -> None:
+        if self._is_too_late():
+            raise self._build_too_late_error(what)
 
     def _find_reason_to_refuse_call(self, name: str) -> Exception | None:
         """Returns the error with which a ``ctx.once`` call must be refused, or None. A call is refused once the handler has
         returned or the run is out of date, because it could then be out of order with the calls of other messages."""
         # Read this before ``over``. Once the handler has returned, the permit describes another work item.
         void_reason = self.runner.permit.void()
-        if self.over:
+        if self._is_too_late():
             return self._build_too_late_error(f"once({name!r})")
         return None if void_reason is None else RunIsVoid(void_reason)
 
@@ -369,7 +394,11 @@ class EffectsHandlerScope(HandlerScope):
             yield partial(self._attached.connection.execute, statement)
 
 
-def _take_equal(rows: list[OutboxRow], row: OutboxRow) -> OutboxRow | None:
-    """Removes and returns the first of ``rows`` that has the same content as ``row``."""
-    content = attrgetter("type", "topic", "key", "body")
-    return next((rows.pop(index) for index, other in enumerate(rows) if content(other) == content(row)), None)
+def _take_same(rows: list[tuple[OutboxRow, bool]], row: OutboxRow, *, is_ownerless: bool) -> OutboxRow | None:
+    """Removes and returns the first of ``rows`` that is another run's version of ``row``: both have the same content, and one
+    of them does not belong to one particular call."""
+    content = attrgetter("type", "topic", "key", "body", "headers", "delay_s", "deliver_at")
+    for index, (other, other_is_ownerless) in enumerate(rows):
+        if (is_ownerless or other_is_ownerless) and content(other) == content(row):
+            return rows.pop(index)[0]
+    return None

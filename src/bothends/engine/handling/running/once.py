@@ -75,6 +75,7 @@ class _CallAttempt(NamedTuple):
     if_unknown: IfUnknown
     repeat_within_s: float
     outputs: CallOutputs
+    is_concurrent: bool
 
     @property
     def policy(self) -> Literal["hold", "repeat", "find_out"]:
@@ -121,10 +122,11 @@ class OnceCallExecutor:
     _allowed_to_repeat: set[str] = field(default_factory=set)
     """The open calls that this run repeats by an operator's decision. A failure leaves them open, and the decision in force."""
     is_in_transaction: bool = False
-    """Set once the handler has begun its transaction. If a call's function has done that, the call's result must commit or roll
-    back together with the function's writes."""
+    """Set once a call's function has begun the handler's transaction. The call's result must then commit or roll back together
+    with the function's writes."""
     answered: set[str] = field(default_factory=set)
     """The names of this run's calls that have returned or were permanently refused."""
+    _failed_names: set[str] = field(default_factory=set)
     _used_names: set[str] = field(default_factory=set)
     running_names: set[str] = field(default_factory=set)
 
@@ -156,10 +158,11 @@ class OnceCallExecutor:
             if_unknown,
             math.inf if repeat_within is None else repeat_within.total_seconds(),
             CallOutputs(),
+            is_concurrent,
         )
         if self.calls.open:
             self.calls.note_going_on(self.running_names)
-            yield from self._refuse_if_it_may_replace_open_call(attempt, is_concurrent=is_concurrent)
+            yield from self._refuse_if_it_may_replace_open_call(attempt)
         if attempt.effect in self.running_calls:
             yield from self._wait_for_earlier_run(attempt.effect)
         run: int | None = yield from self._record_call_started(attempt.effect, attempt.key)
@@ -182,7 +185,7 @@ class OnceCallExecutor:
             self.running_calls.discard(attempt.effect)
         return _decode_result(attempt.codec, encoded, name)
 
-    def _refuse_if_it_may_replace_open_call(self, attempt: _CallAttempt, *, is_concurrent: bool) -> _Script:
+    def _refuse_if_it_may_replace_open_call(self, attempt: _CallAttempt) -> _Script:
         """Raises OutcomeUnknown for a call with a new name while this run has not reached an open call, since a release may
         have renamed that call. Only a call that is always harmless to repeat may be made then."""
         if (own := self.calls.open.get(attempt.effect.name)) is not None:
@@ -193,7 +196,7 @@ class OnceCallExecutor:
             and (yield from self.steps.read(attempt.effect, worker=self.worker, lease_s=self.lease_s)) is None
         ):
             # Another task of the handler may be about to reach the open call.
-            yield from _pause_while(self.calls.find_unreached, self.timeout_s / 2 if is_concurrent else 0.0)
+            yield from _pause_while(self.calls.find_unreached, self.timeout_s / 2 if attempt.is_concurrent else 0.0)
             if (unreached := self.calls.find_unreached()) is not None:
                 raise unreached.as_error(f"The handler went on to the new call {attempt.effect.name!r}, which was not made")
 
@@ -217,6 +220,8 @@ class OnceCallExecutor:
         raise refused
 
     def wait_for_running_calls(self) -> _Script:
+        for call in list(self.calls.open.values()):
+            call.is_left_running |= call.name in self.running_names
         return _pause_while(lambda: self.running_names, self.timeout_s)
 
     def _resume_earlier_call(
@@ -321,6 +326,7 @@ class OnceCallExecutor:
         self, attempt: _CallAttempt, call: Callable[[str], Any], run: int, open_call: OpenCall
     ) -> _Script:
         effect = attempt.effect
+        failures = len(self._failed_names)
         returned = False
         try:
             value = yield UserFunctionCall(partial(call, attempt.key), attempt.outputs)
@@ -338,16 +344,22 @@ class OnceCallExecutor:
             # A timeout, a lost connection, a bug after the answer: the effect may have happened.
             open_call.error = (UNFIT if returned and isinstance(error, InvalidEvent) else "") + describe_error(error, self.hide)
             open_call.was_raised = True
+            if attempt.is_concurrent and len(self._failed_names) > failures:  # ``asyncio.gather`` raises only the first error
+                _count_only_if_task_goes_on(open_call)
             yield from self._record_call_failed(effect, run, OutsideCallStatus.UNKNOWN, open_call.error)
             raise
         except asyncio.CancelledError:
-            _note_cancellation(open_call)
+            # A handler that cancels its own call, as with ``asyncio.timeout``, knows that the outcome is unknown. But a task
+            # group cancels its tasks when another one fails, and tells the handler only of that failure.
+            open_call.was_raised = True
+            _count_only_if_task_goes_on(open_call, only_in_group=True)
             raise
         return (yield from self._store_result(attempt, stored))
 
     def _record_call_failed(
         self, effect: ExternalCallPrimaryKey, run: int, state: OutsideCallStatus, error: str
     ) -> Steps[None]:
+        self._failed_names.add(effect.name)
         if effect.name in self._repeated_names and state is not OutsideCallStatus.UNKNOWN:
             state, error = OutsideCallStatus.UNKNOWN, f"an unknown outcome; its repeat then failed with {error}"
         yield from self.steps.fail(effect, worker=self.worker, runs=run, state=state.value, error=error)
@@ -377,18 +389,16 @@ def _pause_while(condition: Callable[[], object], most_s: float) -> _Script:
         yield SleepCommand(_WAIT_S)
 
 
-def _note_cancellation(open_call: OpenCall) -> None:
-    """A handler that cancels its own call, as with ``asyncio.timeout``, knows that the outcome is unknown. But a task group
-    cancels its tasks when another one fails, and tells the handler only of that failure."""
+def _count_only_if_task_goes_on(open_call: OpenCall, *, only_in_group: bool = False) -> None:
+    """Takes back ``was_raised`` if the exception ends the current asyncio task, because the handler may then never see it."""
 
-    def forget(task: asyncio.Task[Any]) -> None:
-        open_call.was_raised &= not task.cancelled()
+    def check(task: asyncio.Task[Any]) -> None:
+        open_call.was_raised &= not (task.cancelled() or (not only_in_group and task.exception() is not None))
 
-    open_call.was_raised = True
     with suppress(RuntimeError):  # a plain handler has no event loop
         # Only the names of its callbacks show that a task belongs to a group, of asyncio or of anyio.
-        if (task := asyncio.current_task()) is not None and "TaskGroup" in repr(task):
-            task.add_done_callback(forget)
+        if (task := asyncio.current_task()) is not None and (not only_in_group or "TaskGroup" in repr(task)):
+            task.add_done_callback(check)
 
 
 def _check_signature(name: str, call: Callable[[str], Any]) -> None:

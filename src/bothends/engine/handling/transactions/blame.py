@@ -26,6 +26,8 @@ CONTENDED_SHARE = 2
 """A batch that has run into a lock is divided by this number, repeatedly, down to single messages."""
 CONTENTIONS_MAX = 50
 """The number of deadlocks and serialization failures that one message may have before they count as a failed attempt."""
+_EFFECTS_CONTENTIONS_MAX = 5
+"""The same for a handler with ``effects=True`` that has run. It pauses between its runs, which delays the rest of its batch."""
 _LOCK_CONFLICT_BACKOFF = Backoff(0.001, 0.05)
 _NOT_REPEATED = "with at_most_once, a handler is never called twice"
 _log = logs.get("worker")
@@ -97,7 +99,7 @@ class FailingMessageIsolator:
             self.messages_max = max(1, len(part) // CONTENDED_SHARE)
             return
         head.contentions += 1
-        if head.contentions > CONTENTIONS_MAX:
+        if head.contentions > (_EFFECTS_CONTENTIONS_MAX if head.effects and head.begun else CONTENTIONS_MAX):
             head.contentions = 0
             if contended.early or not may_call_user_code(head):
                 raise StoreUnavailable(
