@@ -118,7 +118,7 @@ class AbandonedThreadWatcher:
         config = self._shared.config
         culprit = timed_out.culprits[0]
         cause = f"the handler ran longer than timeout_s={config.timeout_of(culprit.handler):g}"
-        began_s = timed_out.work.deadline_s - config.timeout_of(culprit.handler)
+        began_s = timed_out.work.entered_s
         key = culprit.queue if culprit.effects else None
         late = self.by_slot[slot] = AbandonedThread(thread_id, key, effects, cause, time.monotonic(), began_s)
         self._host.abandoned_calls[late] = AbandonedThreadCalls(effects, config.worker, config.lease_s)

@@ -133,8 +133,10 @@ class WorkerFencingCheck(RunAndCommitFencingCheck):
 
     def enter(self, culprits: Sequence[Delivery]) -> bool:
         # A coroutine handler passes no culprits, and gets the consumer's timeout.
-        due_s = time.monotonic() + self._config.timeout_of(culprits[0].handler if culprits else None)
+        now_s = time.monotonic()
+        due_s = now_s + self._config.timeout_of(culprits[0].handler if culprits else None)
         with self._lock:
+            self.work.entered_s = now_s
             self.is_in_user_code = self._in_flight.enter(self.work, culprits, due_s)
         if self.is_in_user_code:
             deadline.enter(self.work, due_s)

@@ -54,6 +54,8 @@ class HandlerWorkItem:
     item may change that object."""
     culprits: Sequence[Delivery] = ()
     """The messages whose synchronous handler runs now."""
+    entered_s: float = 0.0
+    """When the latest call of user code began."""
     deadline_s: float = math.inf
     began_s: float = 0.0
     seen: tuple[float, float] = (math.inf, 0.0)
