@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import sqlite3
+import threading
 import warnings
 from collections.abc import AsyncIterator, Callable
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from typing import Any
 
@@ -126,6 +128,32 @@ def test_a_call_of_a_coroutine_without() -> None:
     report = explore(calling(False), [ONE], start=tables)
     assert {finding.cause for finding in report.findings} == {FindingCause.CALL_WITHOUT_KEY}, str(report)
     assert desk.told == []
+
+
+@pytest.mark.parametrize("in_pool", [False, True], ids=["thread", "pool"])
+def test_a_call_may_emit_from_a_thread_that_its_function_starts(in_pool: bool) -> None:
+    service = Service("threaded-effects")
+
+    @service.consumer("move").handle(Paid, effects=True)
+    def move(paid: Paid, ctx: Context[sqlite3.Connection]) -> None:
+        def emit() -> None:
+            ctx.emit(StockMoved(paid.order, 1))
+
+        def call(key: str) -> str:
+            if in_pool:
+                with ThreadPoolExecutor(1) as pool:
+                    pool.submit(emit).result()
+            else:
+                thread = threading.Thread(target=emit)
+                thread.start()
+                thread.join()
+            return key
+
+        ctx.once("move", call, result=str, if_unknown="repeat")
+        ctx.begin().execute("update stock set units = units - 1")
+
+    report = explore(service, [ONE], start=tables)
+    assert report.ok, str(report)
 
 
 def test_middleware_and_resources_are_as_in_a_worker() -> None:

@@ -91,6 +91,7 @@ PASSING = {
     "long_run_not_noted",
     "member_name_taken",
     "not_drained",
+    "not_stored_with_call",
     "on_dead_skipped",
     "pipeline_failed",
     "positions_not_stored",

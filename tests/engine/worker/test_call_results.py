@@ -6,10 +6,11 @@ import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import timedelta
+from functools import partial
 
 import pytest
 
-from bothends import Retry, Transient
+from bothends import NotSent, Retry, Transient
 from bothends.base.codecs.call_outputs import decode_outputs
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
@@ -67,11 +68,13 @@ def test_events_of_the_function_are_added_again_under_their_ids(shop, on_a_threa
     assert (ids["after"][0] == ids["after"][1]) != retry_emits_first
 
 
-def test_an_event_of_the_handlers_own_thread_is_not_doubled_by_a_call_that_ran_meanwhile(desk):
+@pytest.mark.parametrize("differs", [False, True], ids=["equal", "differs between attempts"])
+def test_an_event_of_the_handlers_own_thread_is_not_doubled_by_a_call_that_ran_meanwhile(desk, differs, caplog):
     def handler(_, ctx):
+        event = Booked(f"side {ctx.attempt if differs else 2}")
         with ThreadPoolExecutor(1) as pool:
             began = threading.Event()
-            emitting = pool.submit(lambda: began.wait(HANG_S) and ctx.emit(Booked("side")))
+            emitting = pool.submit(lambda: began.wait(HANG_S) and ctx.emit(event))
             ctx.once("label", lambda key: began.set() or emitting.result(), result=str)
             began.set()
         if ctx.attempt == 1:
@@ -80,7 +83,49 @@ def test_an_event_of_the_handlers_own_thread_is_not_doubled_by_a_call_that_ran_m
     shop = Shop(desk.declare(handler, effects=True), is_async=False)
     shop.deliver()
     shop.retry()
-    assert [key for key, _ in published(desk)] == ["side"]
+    assert [key for key, _ in published(desk)] == ["side 2"]
+    assert sum("not_stored_with_call" in line for line in caplog.messages) == 1
+
+
+@pytest.mark.parametrize("starter", ["thread", "thread of a thread", "new pool", "running pool"])
+def test_equal_events_inside_and_after_a_call_stay_two_on_any_thread(desk, starter, caplog):
+    def on_thread(work):
+        thread = threading.Thread(target=work)
+        thread.start()
+        thread.join()
+
+    def handler(_, ctx):
+        def emit():
+            ctx.emit(Booked("same"))
+
+        with ThreadPoolExecutor(1) as pool:
+            if starter == "running pool":
+                pool.submit(int).result()
+            start = {"thread": on_thread, "thread of a thread": lambda work: on_thread(lambda: on_thread(work))}.get(
+                starter, lambda work: pool.submit(work).result()
+            )
+            ctx.once("label", lambda key: start(emit) or "label", result=str)
+            start(emit)
+        if ctx.attempt == 1:
+            raise Transient("a later step fails")
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=False)
+    shop.deliver()
+    shop.retry()
+    assert [key for key, _ in published(desk)] == ["same", "same"]
+    assert not any("not_stored_with_call" in line for line in caplog.messages)
+
+
+def test_a_thread_that_outlives_its_call_does_not_count_as_inside_it(desk):
+    def handler(_, ctx):
+        ended = threading.Event()
+        thread = threading.Thread(target=lambda: ended.wait(HANG_S) and ctx.emit(Booked("late")))
+        ctx.once("a", lambda key: thread.start() or "a", result=str)
+        ctx.once("b", lambda key: ended.set() or thread.join() or "b", result=str)
+
+    Shop(desk.declare(handler, effects=True), is_async=False).deliver()
+    assert [key for key, _ in published(desk)] == ["late"]
+    assert desk.rows("outputs", "effects") == [(None,), (None,)]
 
 
 def test_equal_events_of_two_successive_calls_stay_two(desk):
@@ -98,6 +143,35 @@ def test_equal_events_of_two_successive_calls_stay_two(desk):
     shop.deliver()
     shop.retry()
     assert [key for key, _ in published(desk)] == ["same", "same"]
+
+
+def test_a_repeated_call_does_not_double_what_its_thread_emitted_during_another_call(desk):
+    a_began, b_emitted = threading.Event(), threading.Event()
+
+    async def handler(_, ctx):
+        def buy_a():
+            a_began.set()
+            return str(b_emitted.wait(HANG_S))
+
+        def buy_b():
+            a_began.wait(HANG_S)
+            ctx.emit(Booked(f"b {ctx.attempt}"))
+            b_emitted.set()
+            if ctx.attempt == 1:
+                raise NotSent("no connection")
+            return "b"
+
+        in_pool = partial(asyncio.get_running_loop().run_in_executor, None)
+        a = asyncio.ensure_future(ctx.once("a", lambda key: in_pool(buy_a), result=str))
+        try:
+            await ctx.once("b", lambda key: in_pool(buy_b), result=str)
+        finally:
+            await a
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=True)
+    shop.deliver()
+    shop.retry()
+    assert [key for key, _ in published(desk)] == ["b 2"]
 
 
 def test_events_of_threads_in_two_concurrent_calls_are_each_added_once(desk):

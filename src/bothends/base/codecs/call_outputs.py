@@ -14,8 +14,6 @@ class CallOutputs(msgspec.Struct, omit_defaults=True):
 
     events: list[tuple[int, OutboxRow]] = []
     """Each event with its position among the run's events, from which its id was derived."""
-    shared_ids: list[str] = []
-    """The ids of those events that another call, which was running at the same time, may have emitted."""
     reply: OutboxRow | None = None
     postponed_writes: list[bytes] = []
     """What the consumer's ORM adapter writes once the transaction has begun, in its own encoding."""

@@ -21,6 +21,7 @@ from functools import partial
 from types import FrameType, ModuleType
 from typing import Any, Protocol
 
+from bothends.base.system import thread_inheritance
 from bothends.explorer.world.boundaries import Crash
 from bothends.explorer.world.clock import SimulatedClock
 from bothends.explorer.world.recorder import EndlessRun, FaultInjectingRunRecorder
@@ -40,7 +41,7 @@ THREAD_ENDS = "a thread ends with "
 """The prefix of the timeline line for an error that leaves a thread, or a job of a pool."""
 _STANDARD = sysconfig.get_path("stdlib")
 _PACKAGE = os.path.dirname(os.path.dirname(leftovers.__file__))
-_WRAPPERS = (__file__, clients.__file__, leftovers.__file__)
+_WRAPPERS = (__file__, clients.__file__, leftovers.__file__, thread_inheritance.__file__)
 _POOLS = "/concurrent/futures/"
 _LOOK_S = 0.05
 

@@ -6,14 +6,13 @@ import asyncio
 import inspect
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from contextvars import ContextVar
 from functools import partial
-from operator import attrgetter
 from typing import Any
 
 from bothends.base.codecs.call_outputs import CallOutputs
 from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.base.contexts import RUNNING
+from bothends.base.system.thread_inheritance import get_inherited, set_inherited
 from bothends.core.consuming import OutcomeUnknown
 from bothends.core.error_texts import describe_error
 from bothends.core.open_calls import MessageCalls
@@ -22,7 +21,7 @@ from bothends.engine.handling.running.once import OnceCallExecutor, RunIsVoid, U
 from bothends.engine.handling.running.runner_connections import AttachedConnection
 from bothends.engine.handling.running.spans import traced_once
 from bothends.engine.handling.transactions.commands import SleepCommand, Superseded
-from bothends.engine.handling.transactions.delivery import Delivery
+from bothends.engine.handling.transactions.delivery import Delivery, log_fields
 from bothends.engine.handling.transactions.key_digests import digest_keys
 from bothends.engine.handling.transactions.open_calls import NOT_REACHED
 from bothends.errors import EffectNotAllowed, StoreUnavailable
@@ -31,10 +30,13 @@ from bothends.service.requests.request import ASKING, BLOCKS, HandlerOutgoingAsk
 from bothends.stores.faults import DatabaseErrorKind, cannot_work, fault_of
 from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.steps import Calls, Sql, Steps
-from bothends.telemetry import traces
+from bothends.telemetry import logs, traces
 
-_CALL_OUTPUTS: ContextVar[tuple[CallOutputs, ...]] = ContextVar("bothends_call_outputs", default=())
-"""The outputs of the ``ctx.once`` calls whose functions the current code is running in, the outermost first."""
+_NOT_STORED = (
+    "a thread that no ctx.once function has started emitted while a call was running. If it works for that call, a retry "
+    "that gets the stored result will not have this event"
+)
+_log = logs.get("worker")
 
 
 class EffectsHandlerScope(HandlerScope):
@@ -62,15 +64,11 @@ class EffectsHandlerScope(HandlerScope):
         self._calls = delivery.calls = delivery.calls or MessageCalls()
         # A stored event keeps its id, so no other event may derive the same one, even if this run emits in another order.
         self._taken_ordinals.update(dict.fromkeys(self._calls.taken_ordinals))
-        self._running_functions: dict[int, tuple[CallOutputs, ...]] = {}
-        """The value of ``_CALL_OUTPUTS`` in each running function that was called with the run's context variables."""
+        self._running_outputs: dict[int, CallOutputs] = {}
+        """The outputs of this run's calls whose functions are running, by ``id``."""
         self._task: asyncio.Task[Any] | None = asyncio.current_task() if runner.is_async else None
         self._added_ordinals: set[int] = set()
-        self._stored_events: list[tuple[OutboxRow, bool]] = []
-        """The events that were added again with a stored result, each with whether it is among the ``shared_ids``."""
-        self._events_of_threads: list[tuple[OutboxRow, bool]] = []
-        """The events of threads without the run's context variables, each with whether no call was running. Such an event may
-        have been stored with a call that it does not belong to, and must then not be added twice."""
+        self._has_warned_of_thread = False
         config = runner.config
         self._effects = OnceCallExecutor(
             config.store.effects,
@@ -116,25 +114,23 @@ class EffectsHandlerScope(HandlerScope):
 
     # What the function of a ``ctx.once`` call adds to the transaction is stored with the call's result.
 
-    def _find_enclosing_calls(self) -> tuple[CallOutputs, ...]:
-        """Returns the outputs of the calls whose functions the caller is running in. A thread that a function has started has
-        none of the run's context variables, so it counts for every running call."""
-        if (enclosing := _CALL_OUTPUTS.get()) or RUNNING.get() is not None:
-            return enclosing
-        return tuple(outputs for enclosing in list(self._running_functions.values()) for outputs in enclosing)
+    def _find_enclosing_calls(self) -> list[CallOutputs]:
+        """Returns the outputs of the running calls whose functions the caller is in, or has been started by."""
+        return [outputs for value in get_inherited() if (outputs := self._running_outputs.get(id(value))) is not None]
 
     def emit(self, event: object, arguments: dict[str, Any]) -> str:
         self._require_handler_running("emit()")
         ordinal, row = self._make_numbered_row(event, arguments)
-        if RUNNING.get() is None and not _CALL_OUTPUTS.get():
-            running = len(self._running_functions)
-            if (stored := _take_same(self._stored_events, row, is_ownerless=not running)) is not None:
-                return stored.id
-            self._events_of_threads.append((row, not running))
-            for outputs in self._find_enclosing_calls() if running > 1 else ():
-                outputs.shared_ids.append(row.id)
+        self._warn_if_thread_may_serve_call()
         self._add_event(ordinal, row)
         return row.id
+
+    def _warn_if_thread_may_serve_call(self) -> None:
+        """Warns once if the caller is an unrelated thread, to which a running function may have passed work through a queue."""
+        if self._running_outputs and RUNNING.get() is None and not (self._has_warned_of_thread or self._find_enclosing_calls()):
+            self._has_warned_of_thread = True
+            fields = log_fields(self.runner.config.consumer.name, [self._delivery])
+            _log.warning("not_stored_with_call", **fields, effect=_NOT_STORED, do="emit in the function, or after ctx.once")
 
     def _add_event(self, ordinal: int, row: OutboxRow) -> None:
         self._buffer_outbox_row(row)
@@ -155,14 +151,11 @@ class EffectsHandlerScope(HandlerScope):
             outputs.postponed_writes.append(write)
 
     def _add_stored_outputs(self, stored: CallOutputs) -> None:
-        shared_ids = set(stored.shared_ids)
         for ordinal, row in stored.events:
             self._taken_ordinals.setdefault(ordinal, row)
-            is_shared = row.id in shared_ids
-            if ordinal not in self._added_ordinals and _take_same(self._events_of_threads, row, is_ownerless=is_shared) is None:
-                self._stored_events.append((row, is_shared))
+            if ordinal not in self._added_ordinals:
+                self._added_ordinals.add(ordinal)
                 self._add_event(ordinal, row)
-            self._added_ordinals.add(ordinal)
         if stored.reply is not None and not self._replied:
             self._buffer_reply(stored.reply)
         for write in stored.postponed_writes:
@@ -170,17 +163,16 @@ class EffectsHandlerScope(HandlerScope):
 
     def _call_function(self, wanted: UserFunctionCall) -> Calls[Any]:
         """Calls the function of a ``ctx.once`` call, or its lookup function."""
-        asking, outer = ASKING.get(), _CALL_OUTPUTS.get()
+        asking, outer = ASKING.get(), get_inherited()
         ASKING.set(None)
-        _CALL_OUTPUTS.set((*outer, wanted.outputs))
-        if RUNNING.get() is not None:
-            self._running_functions[id(wanted)] = _CALL_OUTPUTS.get()
+        set_inherited((*outer, wanted.outputs))
+        self._running_outputs[id(wanted.outputs)] = wanted.outputs
         try:
             return (yield wanted.call)
         finally:
             ASKING.set(asking)
-            _CALL_OUTPUTS.set(outer)
-            self._running_functions.pop(id(wanted), None)
+            set_inherited(outer)
+            del self._running_outputs[id(wanted.outputs)]
 
     # The transaction and the calls
 
@@ -198,7 +190,7 @@ class EffectsHandlerScope(HandlerScope):
 
     def _begin_transaction(self) -> Calls[Any]:
         self._require_no_transaction("begin()")
-        if _CALL_OUTPUTS.get():
+        if self._find_enclosing_calls():
             self._effects.is_in_transaction = True
         elif self._effects.running_names:  # their results must be stored outside the transaction
             yield self._wait_for_running_calls
@@ -235,7 +227,7 @@ class EffectsHandlerScope(HandlerScope):
             raise
         except BaseException:
             if (open_call := self._calls.open.get(name)) is not None and open_call.was_raised:
-                for outputs in _CALL_OUTPUTS.get():
+                for outputs in self._find_enclosing_calls():
                     outputs.caught_calls.append(name)
             raise
 
@@ -392,13 +384,3 @@ class EffectsHandlerScope(HandlerScope):
         yield partial(self._attached.orm.leave, committed=False)
         for statement in self.runner.config.store.dialect.end_reading:
             yield partial(self._attached.connection.execute, statement)
-
-
-def _take_same(rows: list[tuple[OutboxRow, bool]], row: OutboxRow, *, is_ownerless: bool) -> OutboxRow | None:
-    """Removes and returns the first of ``rows`` that is another run's version of ``row``: both have the same content, and one
-    of them does not belong to one particular call."""
-    content = attrgetter("type", "topic", "key", "body", "headers", "delay_s", "deliver_at")
-    for index, (other, other_is_ownerless) in enumerate(rows):
-        if (is_ownerless or other_is_ownerless) and content(other) == content(row):
-            return rows.pop(index)[0]
-    return None
