@@ -190,19 +190,20 @@ class EffectsHandlerScope(HandlerScope):
 
     def _begin_transaction(self) -> Calls[Any]:
         self._require_no_transaction("begin()")
-        if self._find_enclosing_calls():
+        if self._running_outputs and self._find_enclosing_calls():
             self._effects.is_in_transaction = True
         elif self._effects.running_names:  # their results must be stored outside the transaction
             yield self._wait_for_running_calls
         try:
-            if (call := self._calls.find_preventing_success(self._effects.running_names)) is not None:
+            if self._calls.open and (call := self._calls.find_preventing_success(self._effects.running_names)) is not None:
                 raise call.as_error(NOT_REACHED)
             self._attached = yield from self._enter_transaction()
         except (Exception, Superseded) as error:
             self.failed = error
             raise
         self.begun = True
-        self._calls.note_going_on()
+        if self._calls.open:
+            self._calls.note_going_on()
         self._attached.guard.emitted += self.rows_added
         return self._attached.orm.given(self._attached.connection.driver)
 
