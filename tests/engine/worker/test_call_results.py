@@ -1,12 +1,18 @@
 """The result of a ``ctx.once`` call is never thrown away, and neither is what its function has added to the transaction."""
 
 import asyncio
+import os
+import subprocess
+import sys
 import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from contextvars import copy_context
 from datetime import timedelta
 from functools import partial
+from multiprocessing.pool import ThreadPool
+from unittest.mock import patch
 
 import pytest
 
@@ -87,7 +93,7 @@ def test_an_event_of_the_handlers_own_thread_is_not_doubled_by_a_call_that_ran_m
     assert sum("not_stored_with_call" in line for line in caplog.messages) == 1
 
 
-@pytest.mark.parametrize("starter", ["thread", "thread of a thread", "new pool", "running pool"])
+@pytest.mark.parametrize("starter", ["thread", "thread of a thread", "new pool", "running pool", "callback", "ThreadPool"])
 def test_equal_events_inside_and_after_a_call_stay_two_on_any_thread(desk, starter, caplog):
     def on_thread(work):
         thread = threading.Thread(target=work)
@@ -98,12 +104,21 @@ def test_equal_events_inside_and_after_a_call_stay_two_on_any_thread(desk, start
         def emit():
             ctx.emit(Booked("same"))
 
-        with ThreadPoolExecutor(1) as pool:
+        def in_callback(work):
+            added = threading.Event()
+            pool.submit(added.wait, HANG_S).add_done_callback(lambda _: work())
+            added.set()
+            pool.submit(int).result()
+
+        with ThreadPoolExecutor(1) as pool, ThreadPool(1) as other_pool:
             if starter == "running pool":
                 pool.submit(int).result()
-            start = {"thread": on_thread, "thread of a thread": lambda work: on_thread(lambda: on_thread(work))}.get(
-                starter, lambda work: pool.submit(work).result()
-            )
+            start = {
+                "thread": on_thread,
+                "thread of a thread": lambda work: on_thread(lambda: on_thread(work)),
+                "callback": in_callback,
+                "ThreadPool": other_pool.apply,
+            }.get(starter, lambda work: pool.submit(work).result())
             ctx.once("label", lambda key: start(emit) or "label", result=str)
             start(emit)
         if ctx.attempt == 1:
@@ -114,6 +129,40 @@ def test_equal_events_inside_and_after_a_call_stay_two_on_any_thread(desk, start
     shop.retry()
     assert [key for key, _ in published(desk)] == ["same", "same"]
     assert not any("not_stored_with_call" in line for line in caplog.messages)
+
+
+def test_a_thread_with_a_copy_of_the_handlers_context_is_reported_too(desk, caplog):
+    def handler(_, ctx):
+        began = threading.Event()
+        thread = threading.Thread(target=copy_context().run, args=[lambda: began.wait(HANG_S) and ctx.emit(Booked("side"))])
+        thread.start()
+        ctx.once("label", lambda key: began.set() or thread.join() or "label", result=str)
+
+    Shop(desk.declare(handler, effects=True), is_async=False).deliver()
+    assert sum("not_stored_with_call" in line for line in caplog.messages) == 1
+
+
+def test_a_call_works_while_a_test_has_replaced_the_thread_class(desk):
+    def handler(_, ctx):
+        with patch("threading.Thread", lambda **options: None):
+            ctx.emit(Booked(ctx.once("label", lambda key: "label", result=str)))
+
+    Shop(desk.declare(handler, effects=True), is_async=False).deliver()
+    assert [key for key, _ in published(desk)] == ["label"]
+
+
+@pytest.mark.parametrize("order", ["sentry(); wrap()", "wrap(); sentry()"])
+def test_a_thread_inherits_although_sentry_wraps_the_same_method(order):
+    program = f"""
+import threading, sentry_sdk
+from bothends.base.system.thread_inheritance import get_inherited, set_inherited
+sentry, wrap = sentry_sdk.init, lambda: set_inherited(("call",))
+{order}
+threading.Thread(target=lambda: print(*get_inherited())).start()
+"""
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("SENTRY_")}
+    done = subprocess.run([sys.executable, "-c", program], env=environment, capture_output=True, text=True, check=True)
+    assert (done.stdout, done.stderr) == ("call\n", "")
 
 
 def test_a_thread_that_outlives_its_call_does_not_count_as_inside_it(desk):

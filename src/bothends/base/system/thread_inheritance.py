@@ -1,19 +1,22 @@
 """Provides a context variable that is also passed to the threads and thread pool jobs that the current code starts.
 
-Python passes context variables to asyncio tasks, but not to a ``ThreadPoolExecutor`` job, and usually not to a new thread. It
-has no hook for this either, so ``Thread.start`` and ``ThreadPoolExecutor.submit`` are wrapped when the variable is first set.
-The wrappers change nothing for code in which the variable is empty, and they pass on no other variable.
+Python passes context variables to asyncio tasks, but not to the jobs of a thread pool, and usually not to a new thread. It has
+no hook for this either, so the standard library's methods that start such work are wrapped when the variable is first set. The
+wrappers change nothing for code in which the variable is empty, and they pass on no other variable.
 """
 
-import threading
+import sys
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import ContextVar
 from functools import partial, wraps
+from threading import Thread
+from types import MethodType
 from typing import Any
 
 _INHERITED: ContextVar[tuple[object, ...]] = ContextVar("bothends_inherited", default=())
 _MARK = "_bothends_passes_inherited"
+_THREAD_POOL_METHODS = ("apply_async", "map", "map_async", "starmap", "starmap_async", "imap", "imap_unordered")
 
 
 def get_inherited() -> tuple[object, ...]:
@@ -21,37 +24,39 @@ def get_inherited() -> tuple[object, ...]:
 
 
 def set_inherited(values: tuple[object, ...]) -> None:
-    # This is checked every time, because a test's patch removes the wrapper when it restores the method.
-    if not hasattr(threading.Thread.start, _MARK):
-        _install(threading.Thread, "start", _wrap_start)
-    if not hasattr(ThreadPoolExecutor.submit, _MARK):
-        _install(ThreadPoolExecutor, "submit", _wrap_submit)
+    # The methods are checked every time, because a test's patch removes a wrapper when it restores the method.
+    methods: list[tuple[type, str]] = [(Thread, "start"), (ThreadPoolExecutor, "submit"), (Future, "add_done_callback")]
+    if isinstance(thread_pool := getattr(sys.modules.get("multiprocessing.pool"), "ThreadPool", None), type):
+        methods += [(thread_pool, name) for name in _THREAD_POOL_METHODS]
+    for owner, name in methods:
+        if (original := getattr(owner, name, None)) is not None and not hasattr(original, _MARK):
+            wrapper = wraps(original)(_wrap_start(original) if owner is Thread else _wrap_submit(original))
+            setattr(wrapper, _MARK, True)
+            setattr(owner, name, wrapper)
     _INHERITED.set(values)
 
 
-def _install(owner: type, name: str, wrap: Callable[[Callable[..., Any]], Callable[..., Any]]) -> None:
-    original = getattr(owner, name)
-    wrapper = wraps(original)(wrap(original))
-    setattr(wrapper, _MARK, True)
-    setattr(owner, name, wrapper)
-
-
 def _wrap_start(original: Callable[..., Any]) -> Callable[..., Any]:
-    def start(thread: threading.Thread, /, *arguments: Any, **options: Any) -> Any:
+    def start(thread: Thread, /, *arguments: Any, **options: Any) -> Any:
         if values := _INHERITED.get():
-            vars(thread)["run"] = partial(_call_with, values, thread.run)
+            inner = thread.run
+            # This must be a bound method, because Sentry wraps ``run.__func__`` and passes the thread to it.
+            vars(thread)["run"] = MethodType(lambda _: _call_with(values, inner), thread)
         return original(thread, *arguments, **options)
 
     return start
 
 
 def _wrap_submit(original: Callable[..., Any]) -> Callable[..., Any]:
-    def submit(pool: ThreadPoolExecutor, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
+    """Wraps a method whose first argument is a function that another thread will call."""
+
+    def submit(owner: object, /, *arguments: Any, **options: Any) -> Any:
+        values = _INHERITED.get()
         # A pool of interpreters pickles its jobs, which therefore cannot use this process's objects.
-        if not (values := _INHERITED.get()) or any(cls.__name__ == "InterpreterPoolExecutor" for cls in type(pool).__mro__):
-            return original(pool, function, *arguments, **options)
-        # The pool may start a thread now. That thread must inherit nothing, because it will also run other jobs.
-        return _call_with((), original, pool, partial(_call_with, values, function), *arguments, **options)
+        if not (values and arguments) or any(cls.__name__ == "InterpreterPoolExecutor" for cls in type(owner).__mro__):
+            return original(owner, *arguments, **options)
+        # A pool may start a thread now. That thread must inherit nothing, because it will also run other jobs.
+        return _call_with((), original, owner, partial(_call_with, values, arguments[0]), *arguments[1:], **options)
 
     return submit
 
