@@ -7,7 +7,6 @@ import inspect
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
-from threading import get_ident
 from typing import Any
 
 from bothends.base.codecs.call_outputs import CallOutputs
@@ -69,7 +68,6 @@ class EffectsHandlerScope(HandlerScope):
         """The outputs of this run's calls whose functions are running, by ``id``."""
         self._task: asyncio.Task[Any] | None = asyncio.current_task() if runner.is_async else None
         self._added_ordinals: set[int] = set()
-        self._thread_id = get_ident()
         self._has_warned_of_thread = False
         config = runner.config
         self._effects = OnceCallExecutor(
@@ -129,8 +127,11 @@ class EffectsHandlerScope(HandlerScope):
 
     def _warn_if_thread_may_serve_call(self) -> None:
         """Warns once if the caller is an unrelated thread, to which a running function may have passed work through a queue."""
-        is_beside_call = self._running_outputs and get_ident() != self._thread_id
-        if is_beside_call and not (self._has_warned_of_thread or self._find_enclosing_calls()):
+        if not self._running_outputs or self._has_warned_of_thread or self._find_enclosing_calls():
+            return
+        try:
+            asyncio.get_running_loop()  # the handler's other tasks may emit at any time
+        except RuntimeError:
             self._has_warned_of_thread = True
             fields = log_fields(self.runner.config.consumer.name, [self._delivery])
             _log.warning("not_stored_with_call", **fields, effect=_NOT_STORED, do="emit in the function, or after ctx.once")
