@@ -180,7 +180,7 @@ def test_after_a_day_an_order_gets_five_attempts(provider, h, order):
     order("visa")
     assert h.advance(timedelta(hours=22)).settle().dead == []
     h.advance(timedelta(hours=2)).settle()
-    assert [(dead.reason, dead.attempts) for dead in h.dead] == [("unavailable", 5)]
+    assert [(dead.reason, dead.attempts) for dead in h.dead] == [("outcome_unknown", 5)]  # a 503 may follow a charge
 
 
 @pytest.mark.parametrize(
@@ -211,7 +211,7 @@ def test_an_outage_that_outlasts_the_idempotency_key(provider, load, h, order, c
 def test_an_invalid_request_and_an_unexpected_status_are_dead_letters(provider, h, order):
     provider.before = [(400, {})]
     assert order("visa", "slow-bank") == []
-    assert [dead.reason for dead in h.dead] == ["provider_rejected", "handler_error"]
+    assert [dead.reason for dead in h.dead] == ["provider_rejected", "outcome_unknown"]
     assert provider.requests == ["POST"] * 2 + ["GET"] * 4
 
 
