@@ -71,7 +71,7 @@ def test_topics_are_checked_and_created(bothends: Cli) -> None:
 def test_without_tables_every_command_says_what_to_do(bothends: Cli) -> None:
     for command in (["dead", "list"], ["keys", "list"], ["trace", "x"], ["purge", "--yes"]):
         bothends(*command, status=2)
-        assert "error: sqlite:///shop.db has no bothends tables" in bothends.err
+        assert f"error: sqlite:///shop.db ({Path.cwd() / 'shop.db'}) has no bothends tables" in bothends.err
         assert "bothends schema apply" in bothends.err
     assert "no bothends tables" in bothends("status")  # a reading command shows it, and goes on
 

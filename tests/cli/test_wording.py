@@ -106,7 +106,7 @@ def test_a_schema_is_named_only_where_there_are_schemas(
     bothends: Cli, pg_database: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     bothends("dead", "list", status=2)
-    assert "error: sqlite:///shop.db has no bothends tables\n" in bothends.err
+    assert "shop.db) has no bothends tables\n" in bothends.err
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", pg_database)
     bothends("dead", "list", status=2)
     assert "has no bothends tables (schema bothends)\n" in bothends.err

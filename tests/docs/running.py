@@ -57,6 +57,7 @@ _READY: dict[str, tuple[str, ...]] = {
     "bothends web": ("dashboard of",),
     "bothends metrics --port": ("metrics_served",),
     "uvicorn": ("Uvicorn running on",),
+    "flask run": ("Running on http",),
     "python gateway.py": ("listening",),
     "python stock_server.py": ("listening",),
 }

@@ -5,6 +5,8 @@ from __future__ import annotations
 import sqlite3
 import tempfile
 from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import closing
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -13,7 +15,7 @@ import asyncpg
 import psycopg
 import pytest
 from psycopg.rows import dict_row
-from sqlalchemy import Engine, String, create_engine, event, text
+from sqlalchemy import Engine, NullPool, String, create_engine, event, text
 from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, async_scoped_session, async_sessionmaker, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scoped_session, sessionmaker
 
@@ -401,11 +403,26 @@ async def test_missing_tables_are_explained(postgresql_url: str, service: Servic
             with pytest.raises(psycopg.Error) as caught, connection.transaction():
                 unknown.add(connection, {}, type="t", **options)  # type: ignore[arg-type]
             assert "schema apply" in caught.value.__notes__[0]
+            assert f"the database {connection.info.dbname} on " in caught.value.__notes__[0]
     lite = sqlite3.connect(":memory:")
     with pytest.raises(sqlite3.OperationalError) as missing:
         unknown.add(lite, {}, type="t")
     assert "schema apply" in missing.value.__notes__[0]
     lite.close()
+
+
+async def test_missing_tables_are_explained_with_the_full_path_of_the_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, service: Service
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    with closing(sqlite3.connect("other.db")) as lite, pytest.raises(sqlite3.OperationalError) as plain:
+        service.outbox.add(lite, {}, type="t")
+    with Session(create_engine("sqlite:///other.db", poolclass=NullPool)) as session, pytest.raises(Exception) as orm:
+        service.outbox.add(session, {}, type="t")
+    async with aiosqlite.connect("other.db") as connection:
+        with pytest.raises(sqlite3.OperationalError) as awaited:
+            await service.outbox.add_async(connection, {}, type="t")
+    assert [str(tmp_path / "other.db") in caught.value.__notes__[0] for caught in (plain, orm, awaited)] == [True] * 3
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ from typing import Any, TypeVar, cast
 
 from bothends.admin.dead_letters import owners
 from bothends.base.config.resolving import app_name, need_broker, need_database
-from bothends.base.config.urls import mask
+from bothends.base.config.urls import mask, mask_and_locate
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
 from bothends.core.redaction import NO_RULES, Redactor
@@ -170,7 +170,7 @@ class AdminSession:
                 if not shape.version and not shape.faults:
                     where = f" (schema {service.schema})" if store.dialect.has_schemas else ""
                     raise WrongTables(
-                        f"{mask(url)} has no bothends tables{where}; run `bothends schema apply --app "
+                        f"{mask_and_locate(url)} has no bothends tables{where}; run `bothends schema apply --app "
                         f"{shlex.quote(self.app.name)}`"
                     )
                 if not any_shape and (problem := shape.problem()):

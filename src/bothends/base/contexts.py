@@ -41,6 +41,9 @@ class _HandlerRunStateProtocol(Protocol):
     over: bool
     expected: list[tuple[str, Any]]
     runner: Any
+    outside_writes: Any
+
+    def note_outside_commit(self, line: str) -> None: ...
 
     def waiting(self) -> list[str]: ...
 

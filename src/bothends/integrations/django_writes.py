@@ -9,6 +9,7 @@ from functools import cache
 from typing import Any
 
 from bothends.base.contexts import RUNNING
+from bothends.integrations.calling_line import find_calling_line
 
 _WRITE = re.compile(
     r"(?:[\s(]|--[^\n]*\n|/\*(?>.*?\*/))*+"
@@ -17,7 +18,6 @@ _WRITE = re.compile(
 )
 _SETTING = re.compile(r"\s*+set\s|.*?\bset_config\s*+\(", re.I | re.S)
 _READ_CHARS = 2_000
-_LIBRARY_PACKAGES = ("asgiref", "bothends", "contextlib", "django")
 
 
 def is_write(sql: object) -> bool:
@@ -32,15 +32,13 @@ def is_setting(sql: object) -> bool:
 
 def warn(text: str) -> None:
     """Issues a RuntimeWarning for the line of application code that called Django, once per line."""
-    frame = sys._getframe(1)
-    while frame.f_back is not None and frame.f_globals.get("__name__", "").partition(".")[0] in _LIBRARY_PACKAGES:
-        frame = frame.f_back
     registry = globals().setdefault("__warningregistry__", {})
-    warnings.warn_explicit(text, RuntimeWarning, frame.f_code.co_filename, frame.f_lineno, registry=registry)
+    warnings.warn_explicit(text, RuntimeWarning, *find_calling_line(), registry=registry)
 
 
 def _warn_of_outside_write(_alias: str, sql: object) -> None:
     if (run := RUNNING.get()) is not None and run.begun and is_write(sql):
+        run.note_outside_commit(str(find_calling_line()))
         warn(
             "a handler writes through Django's own connection, outside the worker's transaction: these rows are written again "
             "at each retry; add bothends.django to INSTALLED_APPS, and declare the consumer on bothends.django.service"

@@ -16,7 +16,7 @@ from bothends.admin.topics import declared, needs_broker, partitions_of
 from bothends.base.codecs.manifests import group_for
 from bothends.base.config.resolving import need_broker, need_database, need_source
 from bothends.base.config.settings import Settings
-from bothends.base.config.urls import mask
+from bothends.base.config.urls import mask, mask_and_locate
 from bothends.base.registry import ConfluentRegistryClient
 from bothends.base.system.runtime_dir import GroupMemberNumberLock, directory
 from bothends.brokers import open_broker
@@ -400,7 +400,7 @@ class RelayAndWorkerBuilder:
                 _log.debug("schema_not_checked", exc_info=error)
                 continue
             if problem := tables.problem():
-                raise ConfigError(f"{mask(store.url)} {problem}")
+                raise ConfigError(f"{mask_and_locate(store.url)} {problem}")
 
     def _create_declared(self, service: Service, broker: Broker) -> None:
         for topic in declared(service):

@@ -20,6 +20,7 @@ from contextlib import AsyncContextDecorator, ContextDecorator
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar
 
+from bothends.base.config.urls import mask_and_locate
 from bothends.core.error_texts import attribute_of
 from bothends.errors import ConfigError, InvalidEvent, NoTransaction, UnsafeSavepoint, hint
 from bothends.stores import django_connections
@@ -207,6 +208,7 @@ _HANDLES = {
 }
 _DRIVERS = ("psycopg", "psycopg2", "asyncpg", "pysqlite", "aiosqlite")
 _NO_SUCH_THING = frozenset({"42P01", "42703", "3F000", "42883"})  # SQLSTATEs of an undefined table, column, schema and function
+_LIST_FILES = Sql("pragma database_list")
 _UNTRANSLATABLE = "22P05"
 _IDLE = 0  # libpq's status for "no transaction", in psycopg and psycopg2 alike
 
@@ -249,23 +251,23 @@ def join(tx: Any, work: Work[T], *, writes: bool = True) -> T:
     if name == "psycopg":
         if writes:
             _check_psycopg(tx)
-        with _EXPLAINING:
+        with _DriverErrorExplainer(tx):
             return run(work("postgresql"), PsycopgExecutor(tx))
     if name == "sqlite3":
         if writes:
             _check_sqlite(tx)
-        with _EXPLAINING:
+        with _DriverErrorExplainer(tx):
             return run(work("sqlite"), SqliteExecutor(tx))
     if name == "django":
         if writes and not django_connections.in_transaction(tx):
             raise _no_transaction(f"Django's {tx.alias!r}", f"with transaction.atomic(using={tx.alias!r}): ...")
-        with _EXPLAINING:
+        with _DriverErrorExplainer(tx):
             return run(work(django_connections.dialect_of(tx)), django_connections.DjangoExecutor(tx))
     if name == "psycopg2":
         # In autocommit mode the caller may have sent BEGIN itself, so refuse only if no transaction is open.
         if writes and tx.autocommit and tx.info.transaction_status == _IDLE:
             raise _no_transaction("psycopg2 in autocommit mode", "connection.autocommit = False, then `with connection:`")
-        with _EXPLAINING:
+        with _DriverErrorExplainer(tx):
             return run(work("postgresql"), Psycopg2Executor(tx))
     if name == "sqlalchemy":
         return _join_sqlalchemy(tx, work, writes)
@@ -277,7 +279,7 @@ def send_on_psycopg(connection: Any, statement: Sql) -> None:
     """Executes one statement in the open transaction of a psycopg connection, with the checks of ``join``. In pipeline mode it
     does not wait for the result."""
     _check_psycopg(connection)
-    with _EXPLAINING:
+    with _DriverErrorExplainer(connection):
         PsycopgExecutor(connection).execute(statement)
 
 
@@ -287,17 +289,17 @@ async def join_async(tx: Any, work: Work[T], *, writes: bool = True) -> T:
     if name == "psycopg":
         if writes:
             await _check_psycopg_async(tx)
-        with _EXPLAINING:
+        with _DriverErrorExplainer(tx):
             return await run_async(work("postgresql"), PsycopgAsyncExecutor(tx))
     if name == "asyncpg":
         if writes and not tx.is_in_transaction():
             raise _no_transaction("asyncpg", "async with connection.transaction(): ...")
-        with _EXPLAINING:
+        with _DriverErrorExplainer(tx):
             return await run_async(work("postgresql"), AsyncpgExecutor(tx))
     if name == "aiosqlite":
         if writes:
             _check_sqlite(tx)
-        with _EXPLAINING:
+        async with _AiosqliteErrorExplainer(tx):
             return await run_async(work("sqlite"), AiosqliteExecutor(tx))
     # run_sync calls a synchronous function in a greenlet that awaits the driver, so the synchronous code path can be reused.
     if name == "sqlalchemy":
@@ -343,7 +345,7 @@ def _join_sqlalchemy(connection: sqlalchemy.Connection, work: Work[T], writes: b
     if writes:
         _check_sqlalchemy(connection)
     name: Dialect = "sqlite" if dialect.name == "sqlite" else "postgresql"
-    with _EXPLAINING:
+    with _DriverErrorExplainer(connection):
         return run(work(name), SqlalchemyExecutor(connection))
 
 
@@ -351,6 +353,11 @@ class _DriverErrorExplainer:
     """A context manager that explains driver errors: it adds a hint if bothends's tables may be missing, and raises
     InvalidEvent for a character that the database's encoding lacks. It is a class because it surrounds each ``add``, where
     ``@contextmanager`` would cost a microsecond more."""
+
+    __slots__ = ("_connection",)
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
 
     def __enter__(self) -> None:
         return None
@@ -367,11 +374,46 @@ class _DriverErrorExplainer:
         # SQLite has no code for a missing table or column; it reports them with its generic error code.
         unknown_in_sqlite = attribute_of(driver_error, "sqlite_errorcode") == sqlite3.SQLITE_ERROR
         if unknown_in_sqlite or sqlstate_of(error) in _NO_SUCH_THING:
-            advice = "The bothends tables may be missing: see `bothends schema status`; `bothends schema apply` creates them"
-            error.add_note(hint(advice))
+            advice = "see `bothends schema status`; `bothends schema apply` creates them"
+            error.add_note(hint(f"The bothends tables may be missing in {self._name_database()}: {advice}"))
+
+    def _name_database(self) -> str:
+        return _name_database(self._connection)
 
 
-_EXPLAINING = _DriverErrorExplainer()
+class _AiosqliteErrorExplainer(_DriverErrorExplainer):
+    """Awaits the name of the file first, because only aiosqlite's own thread may use the connection."""
+
+    __slots__ = ("_file",)
+
+    async def __aenter__(self) -> None:
+        return None
+
+    async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
+        if attribute_of(error, "sqlite_errorcode") == sqlite3.SQLITE_ERROR:
+            self._file = _name_file(await AiosqliteExecutor(self._connection).execute(_LIST_FILES))
+        self.__exit__(None, error, None)
+
+    def _name_database(self) -> str:
+        return self._file
+
+
+def _name_file(files: SqlResult) -> str:
+    return files.rows[0][2] or "an in-memory database"
+
+
+def _name_database(connection: Any) -> str:
+    """Names the database or file of a caller's connection, without a statement that could fail in its transaction."""
+    if (settings := getattr(connection, "settings_dict", None)) is not None:  # Django
+        return f"the database {settings['NAME']}"
+    if (url := getattr(getattr(connection, "engine", None), "url", None)) is not None:  # SQLAlchemy
+        return mask_and_locate(f"sqlite:///{url.database or ':memory:'}" if url.get_backend_name() == "sqlite" else str(url))
+    if isinstance(connection, sqlite3.Connection):
+        return _name_file(SqliteExecutor(connection).execute(_LIST_FILES))
+    if (info := getattr(connection, "info", None)) is not None:  # psycopg and psycopg2
+        return f"the database {info.dbname} on {info.host}:{info.port}"
+    parameters = getattr(connection, "_params", None)  # asyncpg has no public attribute for this
+    return "this connection's database" if parameters is None else f"the database {parameters.database}"
 
 
 def _check_sqlalchemy(connection: sqlalchemy.Connection) -> None:

@@ -21,7 +21,7 @@ from contextlib import closing
 from time import sleep
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from bothends.base.config.urls import mask
+from bothends.base.config.urls import mask, mask_and_locate
 from bothends.base.system.processes import lives
 from bothends.core.display import at_least
 from bothends.errors import BothendsError, ConfigError, StoreUnavailable
@@ -157,7 +157,7 @@ def need(store: Store, *, connection: Connection | None = None) -> None:
     """Raises ConfigError unless this package can run on the tables. Newer ones are allowed unless they say otherwise, since a
     rolling upgrade migrates first."""
     if problem := shape(store, connection=connection).problem():
-        raise ConfigError(f"{mask(store.url)} {problem}")
+        raise ConfigError(f"{mask_and_locate(store.url)} {problem}")
 
 
 def schema_mismatch_error(store: Store, error: BaseException, connect: ConnectionFactory | None = None) -> ConfigError | None:
@@ -254,6 +254,14 @@ def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
             yield Sql(statement, rows=False)
     yield from restore_positions(store.admin)  # also after the SQL was run by hand
     return [name for name, _ in planned.steps]
+
+
+def create_if_missing(store: Store) -> Steps[None]:
+    """Creates the newest tables if the database has none, in a transaction that may already have run other statements."""
+    tables = yield from shape_of(store.admin, len(migrations(store.dialect.name)))
+    if not tables.version and not tables.faults:
+        for statement in statements(script(store), store.admin.quoted):
+            yield Sql(statement, rows=False)
 
 
 def _no_relay_runs(store: Store) -> Steps[None]:

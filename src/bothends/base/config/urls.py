@@ -221,6 +221,14 @@ def mask(url: str) -> str:
     return f"{url.partition('://')[0].lower()}://{shown}{hosts}{path}{query}"
 
 
+def mask_and_locate(url: str) -> str:
+    """Returns a masked database URL, followed by the file's full path if the URL has a relative one."""
+    scheme, _, rest = url.partition(":///")
+    path = rest.partition("?")[0]
+    is_relative = scheme == "sqlite" and path != "" and not path.startswith(":memory:") and not os.path.isabs(path)
+    return f"{mask(url)} ({os.path.abspath(path)})" if is_relative else mask(url)
+
+
 def for_libpq(query: str) -> str:
     """Returns the query of a URL with libpq's names, and without the parameters that mean nothing to other connections. Leaves
     a parameter as it is if it is unknown, or if libpq's name for it is given too.

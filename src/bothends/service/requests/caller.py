@@ -12,6 +12,7 @@ from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Any, Protocol
 
 from bothends.base.config.resolving import need_database, resolve
+from bothends.base.config.urls import mask_and_locate
 from bothends.base.system.wakeup import database_of, notify
 from bothends.core.thread_context import empty_context
 from bothends.errors import ConfigError, PayloadConflict, ReplyTimeout, StoreUnavailable, hint
@@ -180,7 +181,8 @@ class _ReplyPoller:
             if _passes(error):
                 raise
             if not isinstance(error, PayloadConflict):
-                error.add_note(hint("the request was not sent; if a table is missing, run `bothends schema apply`"))
+                advice = f"if a table is missing in {mask_and_locate(self._store.url)}, run `bothends schema apply`"
+                error.add_note(hint(f"the request was not sent; {advice}"))
             request.ended.set_exception(error)
             return
         if stored is None:

@@ -99,6 +99,11 @@ class EffectsHandlerScope(HandlerScope):
         self._require_transaction("session")
         return super().session()
 
+    def framework_session(self, name: str) -> object:
+        if not (self.begun or self._is_reading):
+            raise EffectNotAllowed(f"{name} before ctx.begin(): there is no transaction yet; read inside `with ctx.reading():`")
+        return super().session()
+
     def connection(self) -> object:
         self._require_transaction("connection")
         return super().connection()

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import count
-from typing import Any, ClassVar, NoReturn, Protocol, cast
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Protocol, cast
 
 from msgspec.structs import asdict
 
@@ -23,6 +23,9 @@ from bothends.service.requests.request import HandlerOutgoingAskTracker
 from bothends.stores.guard import too_late
 from bothends.stores.steps import Calls, SqlExecutor, Steps
 from bothends.telemetry import traces
+
+if TYPE_CHECKING:
+    from bothends.integrations.sqlalchemy_writes import OutsideWrites
 
 
 class HandlerRunnerProtocol(Protocol):
@@ -59,6 +62,8 @@ class HandlerScope:
     """Whether the handler has accessed its session or connection, or has left something to be written at the commit. Statements
     that reach the connection in another way are counted by the connection's guard."""
     requests: HandlerOutgoingAskTracker | None = None
+    outside_writes: OutsideWrites | None = None
+    """Set when the handler first uses a SQLAlchemy session or connection other than the worker's."""
     _replied = False
 
     def __init__(self, runner: HandlerRunnerProtocol, attached: AttachedConnection, delivery: Delivery) -> None:
@@ -97,6 +102,10 @@ class HandlerScope:
         self._require_handler_running("session")
         self.has_used_transaction = True
         return self._attached.orm.session()
+
+    def framework_session(self, name: str) -> object:
+        """Returns the session behind a framework's global ``name``, which also works inside ``ctx.reading()``."""
+        return self.session()
 
     def connection(self) -> object:
         self._require_handler_running("connection")
@@ -188,6 +197,10 @@ class HandlerScope:
 
     def _buffer_outbox_row(self, row: OutboxRow) -> None:
         self._attached.guard.emitted.append(row)
+
+    def note_outside_commit(self, line: str) -> None:
+        """Records that the handler has committed a write on a connection other than the worker's, at this line of code."""
+        self.runner.config.outside_commits.note(line)
 
     def waiting(self) -> list[str]:
         """Returns the command types that this handler must not ``ask``, because their consumers are waiting for it."""

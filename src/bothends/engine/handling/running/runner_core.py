@@ -12,7 +12,7 @@ import traceback
 from abc import abstractmethod
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, ClassVar, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 from bothends.base.contexts import RUNNING
 from bothends.core.consuming import members_of
@@ -49,7 +49,7 @@ from bothends.engine.handling.transactions.commands import (
 from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.delivery import Delivery, hide_all, log_fields
 from bothends.engine.handling.transactions.verdict import with_cause
-from bothends.errors import Permanent, StoreUnavailable
+from bothends.errors import ConfigError, Permanent, StoreUnavailable
 from bothends.service import Handler
 from bothends.service.requests.request import ASKING
 from bothends.stores.connection import AsyncConnection, Connection, DriverTransactionState, PipelineGivenUp
@@ -57,6 +57,9 @@ from bothends.stores.faults import within
 from bothends.stores.guard import ConnectionGuardPhase, Guard
 from bothends.stores.steps import Calls, Sql, Steps
 from bothends.telemetry import logs, traces
+
+if TYPE_CHECKING:
+    from bothends.integrations.sqlalchemy_writes import OutsideWrites
 
 K = TypeVar("K", bound=Connection | AsyncConnection)
 
@@ -140,6 +143,8 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
         ASKING.set(scope.requests)
         try:
             error: BaseException | None = yield partial(self._run_user_code, run, orm, deliveries)
+            if scope.outside_writes is not None and error is None:
+                error = yield from self._fail_if_write_is_lost(scope, scope.outside_writes, deliveries)
         finally:
             RUNNING.set(None)
             ASKING.set(None)
@@ -170,6 +175,22 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
         result = yield from self._finish_effects_run(scope, error)
         result.waited_s = self.waited_s - waited_s
         return result
+
+    def _fail_if_write_is_lost(
+        self, scope: HandlerScope, writes: OutsideWrites, deliveries: Sequence[Delivery]
+    ) -> Calls[BaseException | None]:
+        """Returns an error if the handler has left a write uncommitted on another session, and rolls that write back."""
+        if (write := writes.describe_uncommitted()) is None:
+            return None
+        text = (
+            f"the handler has not committed {write}, which is outside the worker's transaction and would be lost: write with "
+            "ctx.session (for Flask's db.session, call bothends.flask.install), or commit or roll back that session yourself"
+        )
+        # If the write was made in a ``ctx.once`` call, a retry would skip that call and succeed without the write.
+        error = Permanent(text) if isinstance(scope, EffectsHandlerScope) else ConfigError(text)
+        roll_back = writes.roll_back_async if self.is_async else writes.roll_back
+        failure = yield partial(self._run_user_code, roll_back, OrmAdapter(), deliveries)
+        return error if failure is None else with_cause(error, failure)
 
     def _finish_effects_run(self, scope: EffectsHandlerScope, error: BaseException | None) -> Calls[HandlerResult]:
         if self.attached is not None:

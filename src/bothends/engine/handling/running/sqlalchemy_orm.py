@@ -8,16 +8,16 @@ from __future__ import annotations
 
 import sys
 import warnings
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable
 from functools import cache
-from types import FrameType
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from bothends.base.config.urls import STORES
-from bothends.base.contexts import RUNNING
 from bothends.engine.handling.running.missing_awaits import watch
 from bothends.engine.handling.running.orm import OrmAdapter
 from bothends.errors import ConfigError, MissingExtra
+from bothends.integrations.calling_line import find_calling_line
 from bothends.stores.dialect import Dialect
 from bothends.stores.guard import guard_of, too_late
 
@@ -30,9 +30,20 @@ if TYPE_CHECKING:
     from bothends.service import Consumer
 
 
-_LIBRARY_PACKAGES = ("bothends", "sqlalchemy", "contextlib")
 _FLUSHES_MAX = 100
 """The maximum number of flushes before a commit, as in SQLAlchemy's own ``commit``."""
+
+
+class FrameworkSessionFactory(ABC):
+    """A ``session_factory`` that a framework's integration has set, and whose handlers need an adapter of their own."""
+
+    framework: str
+
+    @abstractmethod
+    def __call__(self, **options: Any) -> Session: ...
+
+    @abstractmethod
+    def create_orm(self, consumer: str, url: str) -> SqlalchemyOrm: ...
 
 
 def check_factory(consumer: Consumer) -> None:
@@ -59,6 +70,10 @@ def check_factory(consumer: Consumer) -> None:
     is_async = isinstance(session, AsyncSession)
     if is_async and not consumer.is_async:
         raise ConfigError(f"consumer {consumer.name}: its handlers are not coroutines; give the service a sessionmaker()")
+    if consumer.is_async and isinstance(factory, FrameworkSessionFactory):
+        raise ConfigError(
+            f"consumer {consumer.name}: {factory.framework}'s session is synchronous; write its handlers with def"
+        )
     if not is_async and consumer.is_async:
         raise ConfigError(f"consumer {consumer.name}: its handlers are coroutines; give the service an async_sessionmaker()")
 
@@ -101,7 +116,8 @@ def _prevent_disconnect_on_cancel(context: ExceptionContext) -> None:
 
 
 def _refuse_other_connections(session: Session, transaction: SessionTransaction, connection: Connection) -> None:
-    if session.info.get("bothends_handler", connection) is not connection:
+    is_other = session.info.get("bothends_handler", connection) is not connection
+    if is_other and not hasattr(session, "bothends_reads_other_databases"):  # such a session refuses writes itself
         raise ConfigError(
             "ctx.session does not use the worker's connection, so nothing would be committed: session_factory must pass bind= "
             "on, and get_bind() must return that bind"
@@ -122,20 +138,6 @@ def _call_commit_hook(session: Session) -> None:
         on_commit(session)
 
 
-def _warn_own_commit(_connection: Connection) -> None:
-    """Warns, once per line of code, if a handler commits a connection of its own, outside the worker's transaction.
-    ``ctx.session`` never commits."""
-    run = RUNNING.get()
-    if run is not None and run.begun:
-        warnings.warn_explicit(
-            "a handler commits a connection or session of its own, outside the worker's transaction: these rows are written "
-            "again at each retry; write with ctx.session, or to another database with ctx.once",
-            RuntimeWarning,
-            *_find_calling_line(),
-            registry=globals().setdefault("__warningregistry__", {}),
-        )
-
-
 def listen() -> None:
     """Watches the sessions of handlers from now on, if the application uses SQLAlchemy."""
     if "sqlalchemy" in sys.modules:
@@ -144,32 +146,15 @@ def listen() -> None:
 
 @cache
 def _register_listeners() -> None:
-    from sqlalchemy import Engine, event
+    from sqlalchemy import event
     from sqlalchemy.orm import Session
 
+    from bothends.integrations import sqlalchemy_writes
+
+    sqlalchemy_writes.register_listeners()
     event.listen(Session, "after_transaction_create", _send_savepoint_at_once)
     event.listen(Session, "before_commit", _call_commit_hook)
-    event.listen(Engine, "commit", _warn_own_commit)
     event.listen(Session, "after_begin", _refuse_other_connections)
-
-
-def _find_calling_line() -> tuple[str, int]:
-    """Returns file and line of the code that has called SQLAlchemy."""
-    frame = sys._getframe(1)
-    while frame.f_globals.get("__name__", "").partition(".")[0] in _LIBRARY_PACKAGES:
-        before = frame.f_back or _find_parent_greenlet_frame()
-        if before is None:
-            break
-        frame = before
-    return frame.f_code.co_filename, frame.f_lineno
-
-
-def _find_parent_greenlet_frame() -> FrameType | None:
-    """Returns the frame in which a coroutine waits for its session. ``AsyncSession`` runs a plain session in a greenlet,
-    which has a stack of its own."""
-    greenlet: Any = sys.modules.get("greenlet")
-    parent = None if greenlet is None else greenlet.getcurrent().parent
-    return None if parent is None else parent.gr_frame
 
 
 def orm_kind(consumer: Consumer) -> Hashable:
@@ -187,6 +172,8 @@ def orm_of(consumer: Consumer, dialect: Dialect, *, is_async: bool) -> OrmAdapte
     if factory is None or consumer.is_bare:
         return OrmAdapter()
     _register_listeners()
+    if isinstance(factory, FrameworkSessionFactory):
+        return factory.create_orm(consumer.name, STORES[dialect.name].sqlalchemy)
     if not is_async:
         return SqlalchemyOrm(consumer.name, factory, STORES[dialect.name].sqlalchemy)
     return AsyncSqlalchemyOrm(consumer.name, factory, STORES[dialect.name].sqlalchemy_async)
@@ -265,7 +252,7 @@ class _SqlalchemyOrmBase(OrmAdapter):
                 f"consumer {self._consumer}: a handler calls session.commit(), which only flushes here: the worker commits "
                 f"after the handler has returned; remove the call, or the `with session.begin()` that makes it",
                 RuntimeWarning,
-                *_find_calling_line(),
+                *find_calling_line(),
             )
 
 

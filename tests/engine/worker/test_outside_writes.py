@@ -1,0 +1,219 @@
+"""Writes that a handler makes through a SQLAlchemy session or connection other than the worker's."""
+
+import asyncio
+import contextvars
+import gc
+import threading
+from contextlib import closing, suppress
+
+import pytest
+from sqlalchemy import NullPool, create_engine, insert, select, text, update
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import Session, sessionmaker
+
+from bothends import Retry
+from bothends.stores import warnings
+from bothends.stores.steps import run
+from tests.conftest import fresh_database
+from tests.engine.worker.test_sessions import Base, Stock, deliver_async
+from tests.waiting import HANG_S
+
+pytestmark = pytest.mark.filterwarnings("ignore:a handler commits")
+ADD = insert(Stock).values(sku="new", amount=1)
+
+
+@pytest.fixture(scope="module")
+def other_postgresql(postgresql_url):
+    with fresh_database(postgresql_url) as url:
+        yield url.replace("postgresql://", "postgresql+psycopg://")
+
+
+@pytest.fixture
+def engine(request, store, tmp_path):
+    """Another database of the consumer's kind, with one row."""
+    url = request.getfixturevalue("other_postgresql") if store.dialect.has_server else f"sqlite:///{tmp_path}/other.db"
+    engine = create_engine(url, pool_size=2, max_overflow=0, pool_timeout=HANG_S)
+    Base.metadata.create_all(engine)
+    with engine.begin() as connection:
+        connection.execute(text("delete from stock"))
+        connection.execute(insert(Stock).values(sku="old", amount=1))
+    yield engine
+    engine.dispose()
+
+
+def in_savepoint(session, end):
+    savepoint = session.begin_nested()
+    session.execute(ADD)
+    getattr(savepoint, end)()
+
+
+def write_and_catch(session):
+    with suppress(ValueError), session:
+        session.execute(ADD)
+        session.add(Stock(sku="other", amount=1))
+        raise ValueError
+
+
+def use_temporary_table(session):
+    for sql in ("create temp table Scratch (n int)", 'insert into "scratch" values (1)', "drop table scratch"):
+        session.execute(text(sql))
+
+
+def begin_on_driver(session):
+    """sqlite3 begins no transaction for a savepoint, and releasing the savepoint would then commit."""
+    if session.bind.name == "sqlite":
+        session.execute(text("begin"))
+
+
+LOST = {
+    "statement": lambda session: session.execute(ADD),
+    "add": lambda session: session.add(Stock(sku="new", amount=1)),
+    "flush": lambda session: (session.add(Stock(sku="new", amount=1)), session.flush()),
+    "attribute": lambda session: setattr(session.get(Stock, "old"), "amount", 2),
+    "delete": lambda session: session.delete(session.get(Stock, "old")),
+    "after a commit": lambda session: (session.commit(), session.execute(ADD)),
+    "released savepoint": lambda session: (begin_on_driver(session), in_savepoint(session, "commit")),
+    "before a savepoint": lambda session: (session.execute(update(Stock).values(amount=2)), in_savepoint(session, "rollback")),
+}
+HARMLESS = {
+    "read": lambda session: session.scalars(select(Stock)).all(),
+    "rollback": lambda session: (session.execute(ADD), session.add(Stock(sku="other", amount=1)), session.rollback()),
+    "savepoint rollback": lambda session: in_savepoint(session, "rollback"),
+    "expunge": lambda session: (session.add(row := Stock(sku="new", amount=1)), session.expunge(row)),
+    "caught exception": write_and_catch,
+    "no matching row": lambda session: session.execute(update(Stock).filter_by(sku="none").values(amount=2)),
+    "temporary table": use_temporary_table,
+    "autocommit": lambda session: session.connection(execution_options={"isolation_level": "AUTOCOMMIT"}).execute(
+        update(Stock).values(amount=1)
+    ),
+    "commit": lambda session: (session.execute(update(Stock).values(amount=1)), session.commit()),
+}
+
+
+@pytest.mark.parametrize("is_closed", [True, False], ids=["closed", "left open"])
+def test_only_a_lost_write_fails_the_attempt(desk, engine, is_closed):
+    with Session(engine) as session:
+
+        def handler(placed):
+            (LOST | HARMLESS)[placed.order](session)
+            if is_closed:
+                session.close()
+
+        desk.declare(handler, retry=Retry(attempts=1))
+        outcomes = {}
+        for name in LOST | HARMLESS:
+            [outcomes[name]] = desk.deliver(desk.record(name, name))
+            session.commit()  # must not apply what the failed attempt has left
+        assert outcomes == dict.fromkeys(LOST, "dead") | dict.fromkeys(HARMLESS, "processed")
+        assert [(row.sku, row.amount) for row in session.scalars(select(Stock))] == [("old", 1)]
+    errors = [error for (error,) in desk.rows("error", "dead_letters")]
+    assert all("has not committed" in error and f"{__file__}:" in error for error in errors)
+
+
+def test_an_added_row_that_is_never_committed_fails_the_attempt(desk, engine):
+    def handler(placed):
+        with Session(engine) as session:
+            session.add(Stock(sku="new", amount=1))
+
+    assert desk.declare(handler).deliver(desk.record("1", "a")) == ["parked"]
+
+
+def test_a_change_is_found_in_a_session_whose_transaction_is_older_than_the_run(desk, engine):
+    with Session(engine) as session:
+        desk.declare(lambda placed: LOST[placed.order](session), retry=Retry(attempts=1))
+        for name in ("add", "attribute"):
+            session.execute(text("select 1"))
+            assert desk.deliver(desk.record(name, name)) == ["dead"]
+
+
+def test_a_dropped_session_returns_its_connection_and_its_change_is_still_found(desk, engine):
+    def handler(placed):
+        LOST["attribute"](Session(engine))
+        gc.collect()
+        assert engine.pool.checkedout() == 0
+
+    assert desk.declare(handler, retry=Retry(attempts=1)).deliver(desk.record("1", "a")) == ["dead"]
+    assert "a change of Stock" in desk.rows("error", "dead_letters")[0][0]
+
+
+def test_an_object_that_moves_to_the_handlers_session_is_saved(desk, engine):
+    def handler(placed, ctx):
+        with Session(engine) as session:
+            session.add(row := Stock(sku=desk.service.name, amount=1))
+        ctx.session.add(row)
+
+    desk.service.session_factory = sessionmaker()
+    assert desk.declare(handler).deliver(desk.record("1", "a")) == ["processed"]
+
+
+def test_a_write_that_a_once_call_has_lost_is_not_skipped_by_a_retry(desk, engine):
+    def archive(key):
+        with engine.connect() as connection:
+            connection.execute(ADD)
+
+    desk.declare(lambda placed, ctx: ctx.once("archive", archive, result=type(None)), effects=True)
+    assert desk.deliver(desk.record("1", "a")) == ["dead"]
+
+
+def test_another_thread_may_commit_after_the_handler_has_returned(desk, engine):
+    written, returned = threading.Event(), threading.Event()
+    threads = []
+
+    def write():
+        with Session(engine) as session:
+            session.execute(ADD)
+            written.set()
+            assert returned.wait(HANG_S)
+            session.commit()
+
+    def handler(placed):
+        threads.append(threading.Thread(target=contextvars.copy_context().run, args=[write]))
+        threads[0].start()
+        assert written.wait(HANG_S)
+
+    outcomes = desk.declare(handler).deliver(desk.record("1", "a"))
+    returned.set()
+    threads[0].join(HANG_S)
+    with Session(engine) as session:
+        assert (outcomes, session.get(Stock, "new").amount) == (["processed"], 1)
+
+
+async def test_a_coroutines_lost_writes_fail_the_attempt(desk, engine):
+    url = engine.url.set(drivername="postgresql+asyncpg" if engine.name == "postgresql" else "sqlite+aiosqlite")
+    async_engine = create_async_engine(url, poolclass=NullPool)
+    async with AsyncSession(async_engine) as left_open:
+        with closing(Session(engine)) as in_thread:
+
+            async def handler(placed):
+                if placed.order == "left open":
+                    await left_open.execute(ADD)
+                elif placed.order == "thread":
+                    await asyncio.to_thread(in_thread.execute, ADD)
+                else:
+                    async with AsyncSession(async_engine) as session:
+                        await session.run_sync((LOST | HARMLESS)[placed.order])
+
+            desk.declare(handler, retry=Retry(attempts=1))
+            expected = dict.fromkeys(["left open", "thread", "statement", "add", "attribute"], "dead")
+            expected |= dict.fromkeys(["read", "rollback", "commit"], "processed")
+            assert {name: (await deliver_async(desk, desk.record(name, name)))[0] for name in expected} == expected
+            assert (left_open.in_transaction(), in_thread.in_transaction()) == (False, False)
+
+
+def test_a_committed_write_is_stored_as_a_warning_unless_it_is_in_a_once_call(desk, engine):
+    def write(sql):
+        with engine.begin() as connection:
+            connection.execute(text(sql))
+
+    def handler(placed, ctx):
+        ctx.once("archive", lambda key: write("update stock set amount = 2"), result=type(None))
+        ctx.begin()
+        write("select 1" if placed.order == "read" else "update stock set amount = 3")
+
+    commits = desk.declare(handler, effects=True).config.outside_commits
+    assert (desk.deliver(desk.record("1", "read")), commits.is_due(0)) == (["processed"], False)
+    assert (desk.deliver(desk.record("2", "write")), commits.is_due(0)) == (["processed"], True)
+    run(commits.report(desk.store.admin, desk.consumer.name, 0), desk.connection)
+    warning = dict(run(warnings.lasting(desk.store.admin), desk.connection))[desk.consumer.name]
+    assert warning.what.endswith(f"repeats: {__file__}:{write.__code__.co_firstlineno + 2}")
+    assert (desk.deliver(desk.record("3", "write")), commits.is_due(1), commits.is_due(600)) == (["processed"], False, True)
