@@ -79,6 +79,9 @@ class JobSchedule:
             if self._earlier is not None and (earlier_s := self._earlier.after(time_s)) <= self._since_s:
                 return earlier_s
             time_s = self._since_s
+        return self._own_after(time_s)
+
+    def _own_after(self, time_s: int) -> int:
         if self._cron is None:
             return (time_s // self._every_s + 1) * self._every_s
         try:
@@ -94,10 +97,17 @@ class JobSchedule:
 
     def due(self, last_s: int, now_s: int) -> int | None:
         """Returns which planned time after ``last_s`` the job should run now, by its policy for missed runs, or None if none is
-        due."""
+        due.
+
+        With ``missed="all"``, a replaced schedule is caught up at most once in each period of this schedule, so that going back
+        from a frequent trial schedule does not run the job hundreds of times.
+        """
         if (first_s := self.after(last_s)) > now_s:
             return None
+        until_s = now_s
         if self._missed == "all":
-            return first_s
-        latest_s = first_s + bisect_right(range(first_s, now_s), now_s, key=self.after)
+            if first_s > self._since_s:
+                return first_s
+            until_s = min(self._own_after(first_s - 1), self._since_s, now_s)
+        latest_s = first_s + bisect_right(range(first_s, until_s), until_s, key=self.after)
         return None if self._missed == "skip" and now_s - latest_s > LATE_S else latest_s

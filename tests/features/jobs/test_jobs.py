@@ -151,6 +151,13 @@ def test_runs_that_the_earlier_schedule_has_missed_are_still_owed(desk: Desk, mi
     assert hours_since_1970(desk) == expected
 
 
+def test_a_more_frequent_earlier_schedule_is_caught_up_at_the_pace_of_the_new_one(desk: Desk, caplog: Any) -> None:
+    release(desk, 1, 2, every=HOUR, missed="all")
+    release(desk, 24 + 18.5, 48 + 13, cron="0 13 * * *", missed="all")
+    assert hours_since_1970(desk) == [2, 13, 24 + 13, 24 + 18, 48 + 13]
+    assert "job_runs_missed" in caplog.text
+
+
 def test_workers_with_two_schedules_take_no_runs_from_each_other(desk: Desk) -> None:
     """The old worker restarts during the deployment, and then stops for good. Later the new one is away at its time."""
     old, new = "0 13 * * *", "0 16 * * *"
