@@ -11,8 +11,10 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Concatenate, Literal, NoReturn, ParamSpec, TypeAlias, TypeVar, get_type_hints
 
 from bothends.base.codecs import erased
+from bothends.base.codecs.binary import mark_of
 from bothends.base.codecs.json import body_hash, codec_for, encode
 from bothends.base.codecs.outbox_rows import check_text
+from bothends.base.codecs.stored_values import decode_stored, with_mark
 from bothends.base.config.resolving import need_database, resolve
 from bothends.base.contexts import RUNNING, AsyncBatchContext, BatchContext
 from bothends.base.events import UNSET, check_consumer_name
@@ -365,7 +367,7 @@ def _reading(key: StandaloneInboxKey, result_type: Any, markers: StandaloneInbox
             f"{key.consumer} has handled {key.id!r}, but an operator has erased its result; continue without the result"
         )
     if known is not None and known.result is not None:
-        return codec_for(result_type).decode(known.result)
+        return decode_stored(bytes(known.result), result_type)
     if optional:
         return None
     raise NoResult(
@@ -383,7 +385,8 @@ def _stored(result: object, result_type: Any = Any) -> bytes:
     stored = encode(result) if result_type is Any else codec_for(result_type).encode(result)
     if len(stored) > RESULT_MAX:
         raise InvalidEvent(f"the result has {len(stored)} bytes, and {RESULT_MAX} are allowed; store a reference to it instead")
-    return stored
+    kind: Any = type(result) if result_type is Any else result_type
+    return with_mark(stored, mark_of(kind))
 
 
 def _return_type(function: Callable[..., Any]) -> Any:

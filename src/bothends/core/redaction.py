@@ -85,7 +85,11 @@ class Redactor:
         return text
 
     def _value(self, value: _JsonLeafValue) -> str:
-        shown = self.text(value.text, value.path)
+        shown = value.text
+        if inner := list(self._hidden(_values_inside(value))):
+            changes = [(inner_value, json.dumps(text, ensure_ascii=False)) for inner_value, text in inner]
+            shown = _replaced(shown.encode(errors="replace"), changes).decode()
+        shown = self.text(shown, value.path)
         if value.as_keyword is None:
             return shown
         if value.as_keyword:
@@ -122,7 +126,8 @@ class Redactor:
         values = (
             value
             for version_body in bodies
-            for value in _values(version_body, any_size=True) or ()
+            for outer in _values(version_body, any_size=True) or ()
+            for value in (outer, *_values_inside(outer))
             if len(value.text) >= _QUOTED_MIN
         )
         hidden = {value.text: shown for value, shown in self._hidden(values)}
@@ -254,6 +259,14 @@ def _values(body: bytes, *, any_size: bool = False) -> list[_JsonLeafValue] | No
                 value = value._replace(as_keyword=())
             values.append(value)
     return values if names is None else [value for value in values if not (names and value.path == ("arg_names",))]
+
+
+def _values_inside(outer: _JsonLeafValue) -> list[_JsonLeafValue]:
+    """Returns the values of the JSON object or list that a string holds, as in the messages of some other outboxes."""
+    if not outer.text.lstrip().startswith(("{", "[")):
+        return []
+    values = _values(outer.text.encode(errors="replace"), any_size=True) or ()
+    return [value._replace(path=(*outer.path, *value.path)) for value in values]
 
 
 def _arg_names(parsed: object) -> list[str] | None:

@@ -17,8 +17,8 @@ from typing import Any, Literal, overload
 
 from typing_extensions import TypeVar
 
-from bothends.base.codecs.json import codec_for
 from bothends.base.codecs.outbox_rows import outbox_row, reply_row
+from bothends.base.codecs.stored_values import decode_stored, encode_call_result, with_mark
 from bothends.base.contexts import (
     AsyncBatchContext,
     AsyncContext,
@@ -228,8 +228,7 @@ class _HandlerContextRecorder:
         database."""
         if value is NOT_DONE:
             raise TypeError(f"the call of ctx.once({name!r}) returned NOT_DONE, which only if_unknown may return")
-        codec = codec_for(result)  # type: ignore[arg-type]
-        stored = self.effects[name] = codec.decode(codec.encode(value))
+        stored = self.effects[name] = decode_stored(with_mark(*encode_call_result(value, result)), result)
         return stored
 
     def _key(self, name: str, key: str | None) -> str:

@@ -1,16 +1,20 @@
 """Records of producers that know nothing of CloudEvents."""
 
 import contextlib
+import json
+from dataclasses import dataclass
 from hashlib import sha256
 from typing import Any
 
+import pydantic
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bothends import ConfigError, ForeignJson, Message
+from bothends import ConfigError, ForeignJson, Message, Service, event
 from bothends.base.codecs.cloudevents import from_record
 from bothends.core.content_hash import content_hash
+from bothends.engine.handling.transactions.delivery import read
 from bothends.errors import Undecodable
 from bothends.message import Record, RecordPosition
 
@@ -199,3 +203,46 @@ def test_a_byte_order_mark_is_skipped_and_changes_no_id() -> None:
     )
     assert from_record(structured).id == SHIPMENT.message(structured).id == "e1"
     assert ForeignJson(type="t", id=ForeignJson.POSITION).message(structured).id == "legacy.shipments:1:42"
+
+
+@event("order.placed")
+@dataclass
+class Order:
+    n: int
+    email: str
+
+
+@event("order.placed")
+class Text(pydantic.RootModel[str]): ...
+
+
+@event("order.placed")
+class Raw(bytes): ...
+
+
+ORDER = '{"n": 7, "email": "anna@example.com"}'
+QUOTED = json.dumps(ORDER).encode()
+
+
+def delivered(cls: Any, value: bytes, **rules: Any) -> Any:
+    consumer = Service("shop", redact=["email"]).consumer("c", topic="t", format=ForeignJson(type="order.placed", **rules))
+    consumer.handle(cls)(lambda order: None)
+    return read(consumer, record(value))
+
+
+@pytest.mark.parametrize(
+    ("value", "rules"),
+    [(QUOTED, {"id": "n"}), (b'{"payload": %s}' % QUOTED, {"id": "payload.n", "data": "payload"})],
+    ids=["the record", "a field"],
+)
+def test_json_inside_a_string_is_read_and_keeps_the_hash_of_the_string(value: bytes, rules: dict[str, str]) -> None:
+    delivery = delivered(Order, value, **rules)
+    assert (delivery.event, delivery.name[1], delivery.hash) == (Order(7, "anna@example.com"), "7", content_hash(QUOTED))
+    assert delivery.hide("no mail to anna@example.com") == "no mail to [redacted]"
+    assert b"anna" not in delivery.redactor.body(value)
+
+
+def test_a_string_stays_a_string_for_a_class_that_takes_one() -> None:
+    assert delivered(Text, QUOTED, id=ForeignJson.POSITION).event.root == ORDER
+    assert delivered(Raw, QUOTED, id=ForeignJson.POSITION).event == QUOTED
+    assert "got `str`" in str(delivered(Order, b'"{no JSON"', id=ForeignJson.POSITION).problem)

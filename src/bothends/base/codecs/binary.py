@@ -53,9 +53,33 @@ class ParsedBody(NamedTuple):
 def mark_of(cls: Any) -> bytes | None:
     """Returns the value of the header ``bothends-bytes``, which says how ``cls`` encodes its bytes fields, or None if no header
     is needed."""
+    return _mark(_bytes_fields(cls))
+
+
+def base64_mark_of(cls: Any) -> bytes | None:
+    """Returns the mark for a model that was written with all its bytes as base64. None if it has no bytes that it reads as
+    text."""
     places = _bytes_fields(cls)
+    return _mark(dict.fromkeys(places, "base64url")) if "text" in places.values() else None
+
+
+def _mark(places: dict[_Path, str]) -> bytes | None:
     mark = msgspec.json.encode({_pointer(path): form for path, form in places.items()})
     return mark if places and len(mark) <= _HEADER_MAX else None
+
+
+def version_mark(cls: Any, version: int) -> list[tuple[str, bytes]]:
+    """Returns the header, if one is needed, with the mark for a newer version of an event, whose body is a header too."""
+    return [] if (mark := mark_of(cls)) is None else [(f"{_HEADER}-{version}", mark)]
+
+
+def read_version(body: bytes, headers: dict[str, bytes], cls: Any, version: int) -> Any:
+    """Decodes the body of a version header. Raises Undecodable."""
+    return read(body, marked((), headers.get(f"{_HEADER}-{version}")), cls)
+
+
+def find_mark(headers: Headers) -> bytes | None:
+    return dict(headers).get(_HEADER)
 
 
 def marked(headers: Headers, mark: bytes | None) -> list[tuple[str, bytes]]:
@@ -70,7 +94,7 @@ def read(body: bytes | ParsedBody, headers: Headers, cls: Any) -> Any:
     Undecodable."""
     codec = codec_for(cls)
     places = _bytes_fields(cls)
-    if places and (mark := dict(headers).get(_HEADER)) is not None:
+    if places and (mark := find_mark(headers)) is not None:
         body = _converted(body, mark, places)
     return codec.convert(body.values) if isinstance(body, ParsedBody) else codec.decode(body)
 

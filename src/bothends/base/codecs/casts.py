@@ -8,9 +8,10 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
-from bothends.base.codecs.binary import read
+from bothends.base.codecs.binary import read, read_version, version_mark
 from bothends.base.codecs.confluent import as_json
-from bothends.base.codecs.json import codec_for, decode, encode, encode_for_redaction
+from bothends.base.codecs.foreign import json_in_string
+from bothends.base.codecs.json import codec_for, encode, encode_for_redaction
 from bothends.base.events import EventType, Tombstone
 from bothends.base.versions import chain
 from bothends.compat.upcasters import reads_older_as_is
@@ -36,6 +37,7 @@ def encode_all_versions(event: object, declared: EventType) -> tuple[object, int
         return event, oldest.version, headers
     for version in newer:
         headers.append((f"{VERSION_HEADER}{version.version}", encode(event)))
+        headers += version_mark(version.cls, version.version)
         cast = version.casts["down"]
         event = cast.function(event)
         if type(event) is not cast.older.cls:
@@ -63,15 +65,21 @@ def event_of(message: Message, wanted: EventType, *, answer: bool = False) -> ob
         headers = dict(message.headers)
         newer = headers.get(f"{VERSION_HEADER}{wanted.version}")
         if newer is not None and headers.get(_BODY_HASH) == _hash(message.body):
-            return decode(newer, wanted)
+            return read_version(newer, headers, wanted.cls, wanted.version)
         if not answer and reads_older_as_is(wanted):
             written = wanted.version
     if written >= wanted.version or (message.version is None and "up" not in wanted.casts):  # no version: the oldest
         if wanted.codec is not None:
             return read(as_json(message.body, message.headers, message.content_type, wanted), message.headers, wanted.cls)
-        if message.headers:
-            return read(message.body, message.headers, wanted.cls)
-        return codec_for(wanted.cls).decode(message.body)
+        try:
+            if message.headers:
+                return read(message.body, message.headers, wanted.cls)
+            return codec_for(wanted.cls).decode(message.body)
+        except Undecodable:
+            # Only a class that refuses the string gets the JSON inside it. The message keeps its body, and so its hash.
+            if (inner := json_in_string(message.body)) is None:
+                raise
+        return read(inner, message.headers, wanted.cls)
     cast = wanted.casts.get("up")
     if cast is None:
         raise Undecodable(

@@ -56,7 +56,7 @@ class ForeignJson:
     reach into nested objects and lists: ``"headers.traceId"``, ``"messageType.0"``. Set ``time_unit`` to ``"ms"`` or ``"s"`` if
     the time is a number since 1970; otherwise the time is a string. A key or version such as ``2.0`` is read as an integer.
     ``source`` defaults to ``topic:<name>``. If ``key`` is not given, or the field is absent, the record's own key is used for
-    ordering.
+    ordering. The record, or any field, may hold its JSON inside a JSON string.
 
     Deduplication is only as reliable as the id. ``ForeignJson.POSITION`` uses the record's position (topic, partition, offset
     and the topic's id) as the id, so a message that a producer sends twice is handled twice. A topic that was deleted and
@@ -192,7 +192,7 @@ class ForeignJson:
         if record.value is None or not self._names_fields():
             return {}
         try:
-            return _object.decode(record.value.removeprefix(BOM_UTF8))
+            return _object.decode(json_in_string(record.value) or record.value.removeprefix(BOM_UTF8))
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise Undecodable(f"record {':'.join(map(str, record.origin))} is not a JSON object: {error}") from error
 
@@ -259,6 +259,20 @@ _object = msgspec.json.Decoder(_Fields)
 _list = msgspec.json.Decoder(list[msgspec.Raw])
 
 
+def json_in_string(body: bytes) -> bytes | None:
+    """Returns the JSON object or list that ``body`` holds as the text of a JSON string, as Debezium's outbox router and
+    Eventuate send it. Returns None for any other body."""
+    body = body.removeprefix(BOM_UTF8).lstrip()
+    if not body.startswith(b'"'):
+        return None
+    try:
+        inner = msgspec.json.decode(body, type=str).encode().lstrip()
+        msgspec.json.decode(inner, type=msgspec.Raw)
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return None
+    return inner if inner.startswith((b"{", b"[")) else None
+
+
 def _required_value(message: Message, fields: _Fields, what: str, rule: Rule | None, reason: str = "undecodable") -> str:
     """Returns the text that ``rule`` extracts from a foreign message. Raises Undecodable if there is none, or if CloudEvents
     does not allow it."""
@@ -298,10 +312,11 @@ def _field(fields: _Fields, path: str) -> msgspec.Raw | None:
     inner = fields.get(first)
     if inner is None or not rest:
         return None
+    body = json_in_string(bytes(inner)) or bytes(inner)
     try:
-        if not bytes(inner).startswith(b"["):
-            return _field(_object.decode(inner), rest)
-        return _field({str(n): item for n, item in enumerate(_list.decode(inner))}, rest)
+        if not body.startswith(b"["):
+            return _field(_object.decode(body), rest)
+        return _field({str(n): item for n, item in enumerate(_list.decode(body))}, rest)
     except (msgspec.DecodeError, ValueError, RecursionError):
         return None
 

@@ -13,7 +13,7 @@ _LEFT_OUT = frozenset({"$defs", "title", "description", "examples", "deprecated"
 
 def json_schema(cls: Any) -> Schema:
     """Returns the schema of ``cls``, with nested classes written in place. Raises ConfigError if JSON cannot carry it."""
-    if issubclass(cls, bytes):
+    if isinstance(cls, type) and issubclass(cls, bytes):
         return {}
     codec_for(cls)
     whole = cls.model_json_schema() if is_pydantic(cls) else msgspec.json.schema(cls)

@@ -6,6 +6,7 @@ from bothends.admin.console import AdminSession
 from bothends.admin.health import HealthFinding
 from bothends.admin.topics import known_events
 from bothends.base.codecs.requests import FAILED
+from bothends.base.codecs.stored_values import split_mark
 from bothends.core.display import amount, at_least
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX
@@ -29,7 +30,7 @@ def requests(admin: AdminSteps, source: str, *, id: str | None = None, limit: in
             "late": bool(row.past_deadline and row.replies),
             "duplicates": max(0, row.replies - 1),
             "reply_type": row.reply_type,
-            "reply": None if row.reply is None else row.reply.decode(errors="backslashreplace"),
+            "reply": None if row.reply is None else split_mark(row.reply)[0].decode(errors="backslashreplace"),
         }
         for row in (yield from latest_requests(admin, source, id=id, limit=limit))
     ]

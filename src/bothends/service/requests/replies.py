@@ -6,8 +6,10 @@ from collections.abc import Callable
 from functools import cache
 from typing import Any
 
+from bothends.base.codecs.binary import find_mark
 from bothends.base.codecs.foreign import ForeignJson
 from bothends.base.codecs.requests import REQUEST_ID, REQUEST_SOURCE, EncodedReply, is_reply_topic
+from bothends.base.codecs.stored_values import with_mark
 from bothends.base.events import event
 from bothends.errors import ConfigError
 from bothends.message import Message, Record
@@ -32,11 +34,12 @@ class _RawReplyBody(bytes):
 
 class _SingleTypeReplyFormat(ForeignJson):
     """The format of the reply topic. It gives every record, even a CloudEvent, the single type that the reply consumer handles,
-    and leaves the headers unchanged."""
+    and leaves the headers unchanged. The body is in the form in which it is stored."""
 
     def message(self, record: Record) -> Message:
         topic, partition, offset = record.origin
-        return Message(f"{partition}:{offset}:{record.log}", f"topic:{topic}", _TYPE, headers=record.headers, body=record.value)
+        body = record.value and with_mark(record.value, find_mark(record.headers))
+        return Message(f"{partition}:{offset}:{record.log}", f"topic:{topic}", _TYPE, headers=record.headers, body=body)
 
 
 def declare_replies(consumer: Callable[..., Any], topic: str, source: str, schema: str) -> None:

@@ -8,8 +8,10 @@ from fnmatch import fnmatchcase
 import msgspec
 
 from bothends.base.codecs import requests
+from bothends.base.codecs.binary import find_mark
 from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.base.codecs.requests import EncodedReply
+from bothends.base.codecs.stored_values import split_mark, with_mark
 from bothends.base.events import queue_of
 from bothends.base.ids import uuid7
 from bothends.telemetry import logs
@@ -47,18 +49,19 @@ def reply_row(
         advice = "the caller must name a topic or queue that ends with '.replies'"
         _log.warning("reply_undeliverable", request=id, to=topic[:_AMQP_NAME_MAX], do=advice)
         return None
+    body, mark = split_mark(reply.body)
     return OutboxRow(
         id=uuid7(),
         source=source,
         type=reply.type,
         topic=topic,
         key=None,
-        body=reply.body,
+        body=body,
         content_type=reply.content_type,
         time=now,
         version=reply.version,
         attributes={"causationid": id} if id else {},
-        headers=[(name, value) for name, value in headers if len(value) <= _ID_MAX],
+        headers=[*((name, value) for name, value in headers if len(value) <= _ID_MAX), *mark],
         deliver_at=None,
         delay_s=None,
         strict=False,
@@ -73,7 +76,7 @@ class BufferedReply(OutboxRow, frozen=True):
     key_digest: bytes
 
     def as_reply(self) -> EncodedReply:
-        return EncodedReply(self.type, self.version, self.body or b"", self.content_type)
+        return EncodedReply(self.type, self.version, with_mark(self.body or b"", find_mark(self.headers)), self.content_type)
 
 
 def waiting_commands(commands: Sequence[str], headers: Mapping[str, bytes]) -> list[str]:

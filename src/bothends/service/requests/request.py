@@ -20,6 +20,7 @@ from bothends.base.codecs.casts import DROPPED, event_of
 from bothends.base.codecs.json import codec_for
 from bothends.base.codecs.outbox_rows import check_text
 from bothends.base.codecs.requests import DEADLINE, FAILED, REPLY_TO, WAITING, EncodedReply, FailureReply
+from bothends.base.codecs.stored_values import split_mark
 from bothends.base.contexts import RUNNING
 from bothends.base.events import describe
 from bothends.base.system.wakeup import database_of
@@ -237,7 +238,9 @@ class RequestReplyCall:
                 reason="schema",
             )
         version = reply.version if reply.type else None
-        answer = event_of(Message(self.id, self.source, expected.type, body=reply.body, version=version), expected, answer=True)
+        body, headers = split_mark(reply.body)
+        message = Message(self.id, self.source, expected.type, headers=headers, body=body, version=version)
+        answer = event_of(message, expected, answer=True)
         if answer is DROPPED:
             raise Undecodable(f"an upcaster dropped the reply to {named}; the upcaster must return a value", reason="schema")
         return answer

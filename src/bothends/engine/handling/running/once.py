@@ -20,7 +20,8 @@ from typing import Any, Literal, NamedTuple
 
 from bothends.base.codecs import erased
 from bothends.base.codecs.call_outputs import CallOutputs, decode_outputs, encode_outputs
-from bothends.base.codecs.json import Codec, codec_for
+from bothends.base.codecs.json import codec_for
+from bothends.base.codecs.stored_values import decode_stored, encode_call_result, with_mark
 from bothends.base.events import NotDone
 from bothends.core.consuming import OutcomeUnknown, is_not_sent
 from bothends.core.effect_states import OutsideCallNextAction, OutsideCallStatus, next_move, pause_s
@@ -71,7 +72,7 @@ class _CallAttempt(NamedTuple):
 
     effect: ExternalCallPrimaryKey
     key: str
-    codec: Codec
+    result_type: Any
     if_unknown: IfUnknown
     repeat_within_s: float
     outputs: CallOutputs
@@ -151,10 +152,11 @@ class OnceCallExecutor:
         """
         self._check_name_and_key(name, key)
         _check_signature(name, call)
+        codec_for(result)  # type: ignore[arg-type]  # refuses an unfit type before the call is made
         attempt = _CallAttempt(
             ExternalCallPrimaryKey(self.consumer, self.source, self.message_id, name),
             key if key is not None else effect_key(self.consumer_name, self.source, self.message_id, name),
-            codec_for(result),  # type: ignore[arg-type]
+            result,
             if_unknown,
             math.inf if repeat_within is None else repeat_within.total_seconds(),
             CallOutputs(),
@@ -170,7 +172,7 @@ class OnceCallExecutor:
             stored = yield from self._resume_earlier_call(attempt, add_again)
             if not isinstance(stored, int):
                 self.calls.open.pop(name, None)
-                return _decode_result(attempt.codec, stored, name)
+                return _decode_result(attempt.result_type, stored, name)
             run = stored
         if (refused := refusal()) is not None:
             yield from self._refuse_call(attempt.effect, run, refused)
@@ -183,7 +185,7 @@ class OnceCallExecutor:
         finally:
             self.running_names.discard(name)
             self.running_calls.discard(attempt.effect)
-        return _decode_result(attempt.codec, encoded, name)
+        return _decode_result(attempt.result_type, encoded, name)
 
     def _refuse_if_it_may_replace_open_call(self, attempt: _CallAttempt) -> _Script:
         """Raises OutcomeUnknown for a call with a new name while this run has not reached an open call, since a release may
@@ -320,7 +322,7 @@ class OnceCallExecutor:
                 raise
             if found is NotDone.NOT_DONE:
                 return None
-            return (yield from self._store_result(attempt, _encode_result(attempt.codec, found, attempt.effect.name)))
+            return (yield from self._store_result(attempt, _encode_result(attempt.result_type, found, attempt.effect.name)))
 
     def _call_and_store_outcome(
         self, attempt: _CallAttempt, call: Callable[[str], Any], run: int, open_call: OpenCall
@@ -332,7 +334,7 @@ class OnceCallExecutor:
             value = yield UserFunctionCall(partial(call, attempt.key), attempt.outputs)
             returned = True
             self.answered.add(effect.name)
-            stored = _encode_result(attempt.codec, value, effect.name)
+            stored = _encode_result(attempt.result_type, value, effect.name)
         except Permanent as error:
             self.answered.add(effect.name)
             yield from self._record_call_failed(effect, run, OutsideCallStatus.REFUSED, describe_error(error, self.hide))
@@ -430,9 +432,9 @@ def _check_same_call(row: ExternalCallRow, attempt: _CallAttempt) -> None:
         )
 
 
-def _decode_result(codec: Codec, stored: bytes, name: str) -> Any:
+def _decode_result(result_type: Any, stored: bytes, name: str) -> Any:
     try:
-        return codec.decode(stored)
+        return decode_stored(stored, result_type)
     except Undecodable as error:
         raise OutcomeUnknown(
             f"the call {name!r} took effect, but its stored result does not fit result= ({error}): correct the type and "
@@ -441,18 +443,18 @@ def _decode_result(codec: Codec, stored: bytes, name: str) -> Any:
         ) from error
 
 
-def _encode_result(codec: Codec, value: Any, name: str) -> bytes:
+def _encode_result(result_type: Any, value: Any, name: str) -> bytes:
     if value is NotDone.NOT_DONE:
         raise TypeError(f"the call of ctx.once({name!r}) returned NOT_DONE, which only if_unknown may return")
     if inspect.iscoroutine(value):
         value.close()
         raise NotAwaited(f"the function for ctx.once({name!r}) returned a coroutine, which has not run: write await there")
-    stored: bytes = codec.encode(value)
+    stored, mark = encode_call_result(value, result_type)
     if len(stored) > RESULT_MAX:
         raise EffectNotAllowed(
             f"the result of ctx.once({name!r}) has {len(stored)} bytes; the limit is {RESULT_MAX}, so return a smaller result"
         )
-    return stored
+    return with_mark(stored, mark)
 
 
 def _build_erased_error(name: str) -> Permanent:
