@@ -15,7 +15,7 @@ from bothends.base.codecs.outbox_rows import (
     check_for_debezium,
     outbox_row,
 )
-from bothends.base.events import UNSET, EventId, Unset
+from bothends.base.events import UNSET, EventId, Unset, default_topic_of
 from bothends.errors import AddError, ConfigError, InvalidEvent
 from bothends.stores import open_store
 from bothends.stores.caller_transaction import CallerConnectionInfo, Dialect, handle_of, join, join_async, send_on_psycopg
@@ -112,7 +112,7 @@ class Outbox:
         self.repeated_headers = repeated_headers
         self.format = format
         """The JSON envelope that is written around each body."""
-        self._topic = f"{service}.events"
+        self._topic = default_topic_of(service)
         self._relay_source = relay_source
         self._by_message: bool | None = None
         """Whether ``relay_source`` is ``message``. None: the setting has not been read yet."""

@@ -14,7 +14,7 @@ from bothends.admin.left_behind import describe_owed, read_all
 from bothends.admin.topics import find_events_in_source_files, modules_of
 from bothends.base.codecs.confluent import format_of, subject_of
 from bothends.base.codecs.schemas import json_schema
-from bothends.base.events import EventType, find_event_type
+from bothends.base.events import EventType, find_event_type, topic_of
 from bothends.base.registry import ConfluentRegistryClient
 from bothends.base.versions import chain, check_upcasters
 from bothends.core.compatibility import Schema, SchemaCompatibilityMode, breaks
@@ -91,7 +91,7 @@ def _compared(
         contract.breaks += breaks(old, schema, compat, event.version)
     if event.codec is not None:
         service = events[event].name
-        _ask(ConfluentRegistryClient(app.settings[service].registry_url), contract, event, event.topic or f"{service}.events")
+        _ask(ConfluentRegistryClient(app.settings[service].registry_url), contract, event, topic_of(event, service))
     for reader in readers:
         found = breaks(json_schema(event.cls), json_schema(reader.cls), SchemaCompatibilityMode.BACKWARD, event.version)
         contract.breaks += [f"{_name(reader)} cannot read {_name(event)}: it {phrase}" for phrase in found]

@@ -28,6 +28,7 @@ from bothends.engine.repairs.inbox_retention import keep_of
 from bothends.errors import BothendsError, ConfigError, RegistryError
 from bothends.service import Consumer, Service
 from bothends.service.application import LoadedApplication
+from bothends.service.assumed_topic import find_assumed_topic
 from bothends.service.handlers import TASK_TIMEOUT_S
 from bothends.stores import schema, schema_detection
 from bothends.stores.connection import is_pooled
@@ -228,6 +229,9 @@ def _consumer_risks(consumer: Consumer, broker: Broker | None) -> Iterator[Confi
             check_upcasters(handler.event)
         except ConfigError as error:
             yield _error("upcaster", error)
+    if (assumed := find_assumed_topic(consumer)) is not None:
+        what = f"it assumes the topic {assumed.topic} for {assumed.types}, and misses events that another service sends"
+        yield ConfigurationRisk("warning", "topic-assumed", what, assumed.advice)
     if not consumer.owner and not consumer.built_in:
         fix = 'add owner="your-team" to the consumer'
         yield ConfigurationRisk("warning", "owner", "it has no owner, so its alerts name no team", fix)

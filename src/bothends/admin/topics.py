@@ -10,7 +10,7 @@ from typing import NamedTuple
 from bothends.admin.console import AdminSession
 from bothends.base.codecs import manifests
 from bothends.base.codecs.cloudevents import from_record
-from bothends.base.events import EventType, find_event_type
+from bothends.base.events import EventType, default_topic_of, find_event_type
 from bothends.brokers.contract import Broker
 from bothends.core.display import amount
 from bothends.engine.repairs.audit import AuditActor, audit
@@ -65,7 +65,7 @@ def in_use(
         except Exception as error:
             note(f"could not check the topics of the events that are waiting in the outbox of {chosen.name}: {error}")
         others = [other for other in app.services if other is not chosen and outbox_of[other.name] == outbox]
-        known = {*declared(chosen), _default_of(chosen)}
+        known = {*declared(chosen), default_topic_of(chosen.name)}
         for topic, use in uses(chosen, counts, others).items():
             if topic in known or (outbox, topic) not in listed:
                 yield chosen, topic, use
@@ -148,11 +148,6 @@ def flows(console: AdminSession, service: str | None, newest: int) -> list[Event
     ]
 
 
-def _default_of(service: Service) -> str:
-    """Returns the service's default topic, for events that name no topic and whose class names none."""
-    return f"{service.name}.events"
-
-
 def uses(service: Service, waiting: Mapping[str, int], others: Sequence[Service] = ()) -> dict[str, TopicUsage]:
     """Returns a service's topics with their usage: those that the code declares, those of waiting events, and the default
     topic, in this order.
@@ -162,12 +157,12 @@ def uses(service: Service, waiting: Mapping[str, int], others: Sequence[Service]
     bands = [topic for consumer in service.consumers.values() if consumer.makes_bands for topic in consumer.bands[::2]]
     bands += map(manifests.topic_for, list(bands))
     usages = {topic: TopicUsage(by, True, topic in bands) for topic, by in declared(service).items()}
-    default = _default_of(service)
+    default = default_topic_of(service.name)
     # This scan of the source files is too slow to run at each start of a worker.
     for type_, named in find_events_in_source_files({}, getattr(service, "_apps", dict)()).items():
         usages.setdefault(named or default, TopicUsage(type_, True))
         usages |= {name: TopicUsage(by, True) for name, by in _manifests_of(service, named or default).items()}
-    topics_of_others = {topic for other in others for topic in (_default_of(other), *declared(other))}
+    topics_of_others = {topic for other in others for topic in (default_topic_of(other.name), *declared(other))}
     second_brokers = [owner.second_broker for owner in (service, *others) if owner.second_broker is not None]
     for topic, count in sorted(waiting.items()):
         if topic not in usages and any(second.has_topic(topic) for second in second_brokers):
@@ -200,12 +195,12 @@ def declared(service: Service) -> dict[str, str]:
     # Imported event classes come first, and take precedence over parsed ones.
     events = events | find_events_in_source_files(files) | events
     for type_, event_topic in events.items():
-        topic = event_topic or _default_of(service)
+        topic = event_topic or default_topic_of(service.name)
         users[topic] = _joined(users.get(topic), type_)
         users |= _manifests_of(service, topic)
     if not users and service.second_broker is not None and service.broker:
         # A database becomes a broker with its first topic. Until then the relay would wait, and with it all Celery calls.
-        users[_default_of(service)] = "any events that do not specify a topic"
+        users[default_topic_of(service.name)] = "any events that do not specify a topic"
     return users
 
 

@@ -228,6 +228,16 @@ def check_consumer_name(name: str) -> None:
         raise ConfigError(f"a consumer's name must be 1 to 100 letters, digits, '.', '_' or '-', not {name!r}")
 
 
+def default_topic_of(service: str) -> str:
+    """Returns the topic to which a service sends the events that name no topic, and from which its consumers read them."""
+    return f"{service}.events"
+
+
+def topic_of(event: EventType, service: str) -> str:
+    """Returns the topic that an event's class names, or else the default topic of ``service``."""
+    return event.topic or default_topic_of(service)
+
+
 def is_topic(name: str) -> bool:
     """Returns whether brokers accept ``name`` as a topic. They refuse ``.`` and ``..``."""
     return len(name) <= TOPIC_MAX and _TOPIC.fullmatch(name) is not None and name not in (".", "..")

@@ -16,7 +16,7 @@ from bothends.base.codecs.confluent import format_of
 from bothends.base.codecs.foreign import ForeignJson
 from bothends.base.config.resolving import broker_url
 from bothends.base.config.settings import Source
-from bothends.base.events import check_consumer_name
+from bothends.base.events import check_consumer_name, topic_of
 from bothends.base.versions import chain, check_upcasters
 from bothends.compat import successor, upcasters, warn
 from bothends.core.limits import Limit, limits_of
@@ -183,21 +183,12 @@ class Consumer:
 
     @property
     def topics(self) -> tuple[str, ...]:
-        """The topics that this consumer reads. Raises ConfigError if an event type has no topic."""
+        """The topics that this consumer reads. An event that names no topic is read from ``<service>.events``."""
         if self.declared_topics is not None:
             return self.declared_topics
         if self.saga is not None:
             return self.saga.topics()
-        topics: list[str] = []
-        for handler in self.handlers.values():
-            if handler.event.topic is None:
-                raise ConfigError(
-                    f"consumer {self.name}: event {handler.event.type!r} declares no topic; "
-                    f"give @event(topic=...) or consumer(topic=...)"
-                )
-            if handler.event.topic not in topics:
-                topics.append(handler.event.topic)
-        return tuple(topics)
+        return tuple({topic_of(handler.event, self.service.name): None for handler in self.handlers.values()})
 
     @overload
     def handle(
@@ -308,7 +299,7 @@ class Consumer:
             check_command(self, handler, self.service.name)
             self.commands.append(handler.event.type)
         if handler.event.sequence is not None:
-            check_sequence(self, handler)
+            check_sequence(self, handler, self.service.name)
             self.sequenced = True
         self.handlers[handler.event.type] = handler
 
@@ -462,8 +453,9 @@ class Service:
 
         Args:
             name: 1 to 100 letters, digits, ``.``, ``_`` and ``-``, unique in the service.
-            topic: One or more topics. The default is the topics that the handled event classes declare. ``queue:mails`` reads
-                the queue ``mails``, which other programs write to.
+            topic: One or more topics. The default is the topics that the handled event classes declare, and
+                ``<service>.events`` for a class that declares none. ``queue:mails`` reads the queue ``mails``, which other
+                programs write to.
             owner: The team or person responsible for the consumer's dead letters. ``dead show`` and ``health`` show the owner.
             runbook: Instructions for the owner, such as the URL of a page. The runbook is shown together with the owner.
             retry: When a failed message is retried, and what happens to its key when the message becomes a dead letter.

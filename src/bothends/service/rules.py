@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 from typing import Any, Literal, Protocol, SupportsIndex
 
 from bothends.base.codecs.foreign import ForeignJson
-from bothends.base.events import is_topic, queue_of
+from bothends.base.events import is_topic, queue_of, topic_of
 from bothends.core.retry import Retry
 from bothends.core.signatures import check_function
 from bothends.errors import ConfigError
@@ -50,7 +50,7 @@ def check_command(consumer: ValidatedConsumerProtocol, handler: Handler, service
         )
 
 
-def check_sequence(consumer: ValidatedConsumerProtocol, handler: Handler) -> None:
+def check_sequence(consumer: ValidatedConsumerProtocol, handler: Handler, service: str) -> None:
     """Raises ConfigError if the consumer could not keep the versions of this handler's entities in order."""
     name = consumer.name
     event = handler.event
@@ -67,7 +67,7 @@ def check_sequence(consumer: ValidatedConsumerProtocol, handler: Handler) -> Non
             "for a newer version; use gap='wait', or emit an event and make the call in its handler"
         )
     for other in (existing.event for existing in consumer.handlers.values() if existing.event.sequence is not None):
-        shared = consumer.declared_topics is not None or other.topic == event.topic
+        shared = consumer.declared_topics is not None or topic_of(other, service) == topic_of(event, service)
         if shared and isinstance(other.key, str) and isinstance(event.key, str) and other.key != event.key:
             raise ConfigError(
                 f"consumer {name}: versions are counted per topic and key, so {other.key} 7 and {event.key} 7 would count as "

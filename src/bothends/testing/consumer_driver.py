@@ -31,6 +31,7 @@ from bothends.features.outages.gate import OutageFailure, OutageGate
 from bothends.features.sagas.deadlines import SagaDeadlineEmitter
 from bothends.message import Record
 from bothends.service import Consumer
+from bothends.service.assumed_topic import warn_of_assumed_topic
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.sagas.instance_rows import find_due
 from bothends.stores.steps import Steps
@@ -120,6 +121,7 @@ class HarnessConsumerDriver:
     ) -> None:
         check_factory(consumer)
         consumer.check_versions()
+        warn_of_assumed_topic(consumer)
         self.consumer = consumer
         self.database = database
         start = consumer.start.isoformat() if isinstance(consumer.start, datetime) else consumer.start

@@ -3,7 +3,7 @@
 import math
 from collections.abc import Callable, Collection, Sequence
 
-from bothends.base.events import queue_of
+from bothends.base.events import queue_of, topic_of
 from bothends.errors import ConfigError
 from bothends.service import Consumer, Handler, Service, name_of
 from bothends.stores.consumers import StoredConsumer, applications, functions_of, reading_history, reset_ages_s, seen
@@ -42,7 +42,8 @@ def check_moves(
             continue
         shared = topics.intersection((*other.topics, *(yield from reading_history(admin, other.id)).topics))
         for handler in consumer.handlers.values() if shared else ():
-            for topic in sorted(name for name in shared if consumer.declared_topics is not None or name == handler.event.topic):
+            event_topic = topic_of(handler.event, consumer.service.name)
+            for topic in sorted(name for name in shared if consumer.declared_topics is not None or name == event_topic):
                 age_s = yield from _seconds_since_handled_by_other(admin, consumer, prefix, handler, other, topic)
                 if age_s is None or (
                     own is not None and (yield from _seconds_since_start_or_reset(admin, own, handler, topic)) < age_s

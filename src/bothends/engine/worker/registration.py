@@ -29,6 +29,7 @@ from bothends.engine.worker.moved_handlers import check_moves, handler_names
 from bothends.engine.worker.stall_detector import note_start
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.service import Consumer
+from bothends.service.assumed_topic import warn_of_assumed_topic
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import Store, schema
 from bothends.stores.common.hosts import ConnectionFactory
@@ -144,6 +145,7 @@ def check_configuration(
         raise ConfigError(f"consumer {consumer.name} reads Avro, which needs a schema registry; set BOTHENDS_REGISTRY_URL")
     check_factory(consumer)
     consumer.check_versions()
+    warn_of_assumed_topic(consumer)
     if asks_to_block(consumer.retry):
         _log.warning(
             "retry_mode_ignored",

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from uuid import UUID
 
 from bothends.base.codecs.cloudevents import is_name
-from bothends.base.events import EventType
+from bothends.base.events import EventType, topic_of
 from bothends.base.versions import check_upcasters
 from bothends.errors import ConfigError, Permanent
 
@@ -93,23 +93,11 @@ class SagaDefinition:
         return [message for message in self.messages.values() if not self.is_answer(message.cls)]
 
     def topics(self) -> tuple[str, ...]:
-        """Returns the topics that the saga reads: those of its events, and its reply topic. Raises ConfigError for an event
-        without a topic."""
-        topics = {}
-        for event in self.events:
-            if event.topic is None:
-                name = event.cls.__qualname__
-                raise ConfigError(
-                    f"saga {self.name}: {name} has no topic, and is not the reply to any step; give it @event(topic=...), or "
-                    "name it in saga.step(TheCommand, done=..., refused=...)"
-                )
-            topics[event.topic] = True
-        return (*topics, self.replies)
+        """Returns the topics that the saga reads: those of its events, and its reply topic."""
+        return (*{topic_of(event, self.service): None for event in self.events}, self.replies)
 
     def check(self) -> None:
-        """Validates the complete saga declaration. Raises ConfigError if an event has no topic, or if the state lacks an
-        upcaster."""
-        self.topics()
+        """Validates the complete saga declaration. Raises ConfigError if the state lacks an upcaster."""
         check_upcasters(self.state)
 
     def is_own(self, event: object) -> bool:

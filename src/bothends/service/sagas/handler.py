@@ -138,6 +138,14 @@ def _warn(change: SagaStateChange, message: Message) -> None:
         _log.warning(
             "saga_state_not_stored", names=", ".join(change.lost), do="declare each as a field, with its type", **about
         )
+    if change.rekeyed:
+        _log.warning(
+            "saga_state_keys_changed",
+            names=", ".join(change.rekeyed),
+            effect="the next handler gets the keys of these dicts as strings",
+            do="declare the type of the keys, as in dict[int, str], or use strings as keys",
+            **about,
+        )
 
 
 def _match_answer(

@@ -1,10 +1,13 @@
 """Advances a saga instance by one input: an event, a reply, a deadline or an abort. It is pure, so workers, operators' commands
 and the search all run this code."""
 
+import dataclasses
 import inspect
 from collections.abc import Callable
 from inspect import getattr_static
 from typing import Any, Literal, NamedTuple
+
+import msgspec
 
 from bothends.base.codecs.casts import DROPPED
 from bothends.base.codecs.requests import WITHDRAWN, FailureReply
@@ -268,6 +271,7 @@ def _call_handler(
     change.handled.append(type(message))
     change.update(state=pack_state(context.state, saga.state, before))
     change.lost += unstored.find_lost(context.state, change.instance.state)
+    change.rekeyed += _find_fields_with_changed_keys(context.state, change.instance.state, saga.state)
 
 
 def _send_next_undo(change: SagaStateChange) -> None:
@@ -316,6 +320,35 @@ class UnstoredSagaStateDetector:
         except Undecodable:  # The next handler, if there is one, reports this error.
             return {}
         return {name: value for name, value in first.items() if _are_equal(value, second.get(name))}
+
+
+def _find_fields_with_changed_keys(state: object, packed: EncodedSagaValue | None, declared: EventType) -> list[str]:
+    """Returns the fields of ``state`` in which a dict has a key, such as an integer, that is a string after decoding the stored
+    form ``packed``."""
+    if not (counts := {name: count for name, value in _read_fields(state).items() if (count := _count_non_text_keys(value))}):
+        return []
+    try:
+        stored = _read_fields(unpack_state(packed, declared))
+    except Undecodable:  # The next handler, if there is one, reports this error.
+        return []
+    return [name for name, count in counts.items() if _count_non_text_keys(stored.get(name)) < count]
+
+
+def _count_non_text_keys(value: object) -> int:
+    if value is None or isinstance(value, str | int | float):
+        return 0
+    if isinstance(value, dict):
+        return sum(not isinstance(key, str) for key in value) + sum(map(_count_non_text_keys, value.values()))
+    return sum(map(_count_non_text_keys, value if isinstance(value, list | tuple) else _read_fields(value).values()))
+
+
+def _read_fields(value: object) -> dict[str, object]:
+    """Returns the fields of a dataclass or a Struct. A pydantic model has none here, since it is refused if a key changes."""
+    if isinstance(value, msgspec.Struct):
+        return msgspec.structs.asdict(value)
+    if not dataclasses.is_dataclass(value):
+        return {}
+    return {field.name: getattr(value, field.name, None) for field in dataclasses.fields(value)}
 
 
 def _read_attributes(state: object) -> dict[str, object]:

@@ -63,6 +63,8 @@ class SagaStateChange:
     """The message classes whose handlers have run."""
     lost: list[str] = field(default_factory=list)
     """The attributes that those handlers have set on the state, and that are not stored."""
+    rekeyed: list[str] = field(default_factory=list)
+    """The fields of the state in which those handlers have left dict keys that come back as strings."""
 
     @property
     def is_ignored(self) -> bool:

@@ -9,7 +9,7 @@ from bothends.base.codecs.binary import mark_of, marked
 from bothends.base.codecs.casts import DROPPED, event_of, readings
 from bothends.base.codecs.json import encode
 from bothends.base.codecs.outbox_rows import LIMITS, outbox_row
-from bothends.base.events import EventType, describe
+from bothends.base.events import EventType, default_topic_of, describe
 from bothends.errors import InvalidEvent, Transient, Undecodable
 from bothends.message import Message
 from bothends.stores.sagas.instance import EncodedSagaValue
@@ -19,7 +19,7 @@ _fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 def pack_outgoing(message: object, service: str) -> EncodedSagaValue:
     """Validates and encodes a message that a saga will send. Raises the same errors as ``Outbox.add``."""
-    row = outbox_row(message, service, f"{service}.events", derived_id="")
+    row = outbox_row(message, service, default_topic_of(service), derived_id="")
     describe(type(message))
     key = None if row.key is None else row.key.decode()
     return EncodedSagaValue(

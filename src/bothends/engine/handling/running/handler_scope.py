@@ -12,6 +12,7 @@ from msgspec.structs import asdict
 
 from bothends.base.codecs.outbox_rows import OutboxRow, outbox_row, reply_row
 from bothends.base.contexts import BatchCausationTracker, not_allowed, second_reply
+from bothends.base.events import default_topic_of
 from bothends.base.ids import derived_id
 from bothends.engine.handling.running.runner_connections import AttachedConnection, RunAndCommitFencingCheck
 from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
@@ -168,7 +169,7 @@ class HandlerScope:
         row = outbox_row(
             event,
             source=outbox.source,
-            default_topic=f"{consumer.service.name}.events",
+            default_topic=default_topic_of(consumer.service.name),
             causation_id=message.id,
             repeated_headers=outbox.repeated_headers,
             format=outbox.format,
