@@ -132,7 +132,7 @@ class AddError(BothendsError):
 
 
 class NoTransaction(AddError):
-    """The connection has no open transaction, so the event would be committed separately from your changes."""
+    """The connection has no open transaction. The call has stored nothing, and any earlier writes are already committed."""
 
 
 class UnsafeSavepoint(AddError):

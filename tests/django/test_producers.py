@@ -23,6 +23,7 @@ from datetime import timedelta
 import pytest
 from django.core.management import call_command
 from django.db import DatabaseError
+from django.db.models.signals import post_save
 from django.test import TestCase
 from bothends.errors import ConfigError, DuplicateEventId, NoTransaction, PayloadConflict
 
@@ -35,6 +36,15 @@ call_command("makemigrations", "bothends", check=True)
 
 with pytest.raises(NoTransaction, match="atomic"):
     outbox.add(OrderPlaced("alone"))
+
+def announce(**_):
+    outbox.add(OrderPlaced("from a receiver"))
+
+post_save.connect(announce, sender=Effect)
+with pytest.raises(NoTransaction, match=r"already committed.*post_save.*around the save\(\)"):
+    Effect.objects.create(name="without its event")
+post_save.disconnect(announce, sender=Effect)
+assert Effect.objects.all().delete()[0] == 1
 blocks = TestCase._enter_atomics()
 with pytest.raises(NoTransaction):
     outbox.add(OrderPlaced("in a test case"))

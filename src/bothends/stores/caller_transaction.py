@@ -260,7 +260,11 @@ def join(tx: Any, work: Work[T], *, writes: bool = True) -> T:
             return run(work("sqlite"), SqliteExecutor(tx))
     if name == "django":
         if writes and not django_connections.in_transaction(tx):
-            raise _no_transaction(f"Django's {tx.alias!r}", f"with transaction.atomic(using={tx.alias!r}): ...")
+            raise _no_transaction(
+                f"Django's {tx.alias!r}",
+                f"`with transaction.atomic(using={tx.alias!r}):`. A post_save receiver runs after its row is saved, so put "
+                "that block around the save(), not inside the receiver",
+            )
         with _DriverErrorExplainer(tx):
             return run(work(django_connections.dialect_of(tx)), django_connections.DjangoExecutor(tx))
     if name == "psycopg2":
@@ -503,8 +507,8 @@ def _sqlite_commits_by_itself(connection: Any) -> bool:
 
 def _no_transaction(driver: str, remedy: str) -> NoTransaction:
     return NoTransaction(
-        f"no transaction is open ({driver}): the event or inbox row would be committed by itself, without your change. "
-        f"Open one around both: {remedy}"
+        f"no transaction is open ({driver}): this call has stored nothing, and any earlier writes are already committed. "
+        f"Open one around both your writes and this call: {remedy}"
     )
 
 
