@@ -121,13 +121,16 @@ def test_what_enqueue_returns_is_what_is_read_and_nothing_else_is_found(project)
     prepare(project)
     found = value(
         project,
-        "[backend.get_result(result.id) == result, *map(refusal, [undone.id, '', 'a\\0b', '\\ud800', 'x' * 10_000, 7])]",
+        "[backend.get_result(result.id) == result, *map(refusal, [undone.id, gone, '', 'a\\0b', '\\ud800', 'x' * 10_000, 7])]",
         """
         call_command('migrate', verbosity=0)
         result = note.using(priority=5, run_after=timezone.now() + timedelta(days=1)).enqueue(name="a\\0\\u00e9")
         with transaction.atomic():
             undone = note.enqueue("rolled back")
             transaction.set_rollback(True)
+        import shop.tasks
+        gone = accents.enqueue(1).id
+        del shop.tasks.accents
 
         def refusal(id):
             try:
@@ -135,7 +138,7 @@ def test_what_enqueue_returns_is_what_is_read_and_nothing_else_is_found(project)
             except Exception as error:
                 return type(error).__name__""",
     )
-    assert found == [True] + ["TaskResultDoesNotExist"] * 6
+    assert found == [True] + ["TaskResultDoesNotExist"] * 7
 
 
 @pytest.mark.parametrize("atomic", [True, False])

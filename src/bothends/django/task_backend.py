@@ -123,7 +123,8 @@ class Backend(BaseTaskBackend):
 
         Raises:
             NotImplementedError: Without ``"results": True``.
-            TaskResultDoesNotExist: For a call that was not stored, or is older than ``results_keep``.
+            TaskResultDoesNotExist: For a call that was not stored, is older than ``results_keep``, or whose task no longer
+                exists under the stored name.
         """
         self._need_results()
         return task_results.read(self.alias, self.queues, result_id, lambda name: self._options.of(name).timeout_s)
@@ -132,7 +133,7 @@ class Backend(BaseTaskBackend):
         """Cancels the call ``result_id`` if it waits for its time, its turn or a retry. That commits with the open transaction.
 
         Returns False if the call runs or has ended, or if another open transaction has joined or cancelled it. Raises as
-        ``get_result`` does.
+        ``get_result`` does, except that the task itself need not exist.
         """
         self._need_results()
         return task_results.cancel(self.queues, result_id)

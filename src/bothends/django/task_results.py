@@ -21,6 +21,7 @@ from bothends.django.conf import configured, project_service
 from bothends.django.orm import HANDLER, is_before_begin, postpone_task_row
 from bothends.django.task_calls import EnqueuedTaskCall
 from bothends.django.task_interface import Task, TaskError, TaskResult, TaskResultDoesNotExist, TaskResultStatus
+from bothends.errors import Transient
 from bothends.outbox import AddOptions
 from bothends.stores import Store, open_store
 from bothends.stores.caller_transaction import join
@@ -116,7 +117,10 @@ def read(alias: str, queues: set[str], id: object, timeout_of: Callable[[str], f
         raise TaskResultDoesNotExist(id)
     row, progress, markers = stored
     name = json.loads(row.call)["task"]
-    task = task_calls.declared(name, Task).using(backend=alias, queue_name=queue)
+    try:
+        task = task_calls.declared(name, Task).using(backend=alias, queue_name=queue)
+    except Transient as error:  # Django's result needs the task itself
+        raise TaskResultDoesNotExist(f"{id}: this process has no task named {name!r}; was it renamed or removed?") from error
     marker = next((candidate for candidate in markers if _is_still_running(candidate, timeout_of(name) + _LATE_S)), None)
     if marker is None:
         return _result(task, row, progress)
