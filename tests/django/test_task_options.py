@@ -67,6 +67,14 @@ async def awaits(name):
     await note.aenqueue(f"child of {name}")
     raise ValueError("after the write")
 
+client = {}
+
+@task
+async def shares(name):
+    # A client with open connections remembers the event loop that has used it first.
+    loop = client.setdefault("loop", asyncio.get_running_loop())
+    await asyncio.gather(loop.run_in_executor(None, int), Effect.objects.acreate(name=name))
+
 @task
 async def hangs():
     try:
@@ -168,6 +176,13 @@ def test_a_task_that_has_timed_out_can_neither_write_nor_commit_and_a_coroutine_
     assert all("timeout_s=0.5" in error for _, error in dead(project))
     project.until(lambda: all((project.folder / name).exists() for name in ("refused True", "refused False", "cancelled")))
     assert effects(project) == []
+
+
+def test_async_tasks_share_a_client(project):
+    start(project, "{'retry': Retry(attempts=1)}", "[shares.enqueue(name) for name in 'abc']")
+    project.until(lambda: len(finished(project)) == 3)
+    assert finished(project) == ["shares SUCCESSFUL None"] * 3
+    assert effects(project) == ["a", "b", "c"]
 
 
 def test_an_ignored_error_rolls_the_task_back_and_is_no_failure(project):

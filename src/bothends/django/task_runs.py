@@ -27,6 +27,7 @@ from bothends.django.conf import configured
 from bothends.django.orm import ORM, after_transaction, refuse_broken
 from bothends.django.task_calls import TaskCall, TaskCallExtras, extras_of
 from bothends.django.task_interface import Task, TaskContext, TaskError, TaskResult, TaskResultStatus, normalize_json, signals
+from bothends.django.task_loop import call_on_task_loop
 from bothends.django.task_options import TaskOptions
 from bothends.django.task_results import errors_of, in_order, now_text, ready, worker_id
 from bothends.engine.handling.running.handler_scope import HandlerScope
@@ -111,7 +112,7 @@ class TaskRun:
         task = running.task
         ignored = self._options.ignored()
         context = [TaskContext(task_result=running)] if task.takes_context else []
-        function = async_to_sync(self._in_time(task.func)) if iscoroutinefunction(task.func) else task.call
+        function = self._make_synchronous(task.func) if iscoroutinefunction(task.func) else task.call
         try:
             with transaction.atomic(self._alias) if ignored and self._scope.begun else nullcontext():
                 value = function(*context, *running.args, **running.kwargs)
@@ -123,15 +124,15 @@ class TaskRun:
         _refuse_unfinished(value)
         return value
 
-    def _in_time(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        """Wraps an ``async def`` task so that it is cancelled shortly after its timeout. A thread cannot be killed, but its
-        coroutine can be cancelled."""
+    def _make_synchronous(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Returns a plain function that awaits an ``async def`` task, and cancels it shortly after its timeout. A test harness
+        uses a new event loop for each call, so that nothing keeps running after the test."""
 
         async def call(*args: Any, **kwargs: Any) -> Any:
             async with asyncio.timeout(self._options.timeout_s + _CANCEL_AFTER_S):
                 return await function(*args, **kwargs)
 
-        return call
+        return partial(call_on_task_loop, call) if self._orm.in_worker else async_to_sync(call)
 
     def _fail(self, running: TaskResult[Any], error: BaseException) -> None:
         """Records a failed attempt, and sends ``task_finished`` after the rollback, so that what a receiver writes is kept."""

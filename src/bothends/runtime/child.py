@@ -21,6 +21,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from bothends.base.config.resolving import need_database
+from bothends.base.system.executors import route_default_executor
 from bothends.base.system.processes import this_process
 from bothends.core.stop_times import whole_stop_s
 from bothends.errors import BothendsError, ConfigError
@@ -138,6 +139,7 @@ async def _run(assignment: Mapping[str, Any], link: SupervisorConnection, checks
 
     # Set before the application is imported, so that a SIGTERM during the import also stops the process.
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop)
+    route_default_executor(asyncio.get_running_loop())
     with logs.importing():
         app = load(assignment["app"], assignment["flags"])
     _need_real_threads()

@@ -69,10 +69,10 @@ def test_threads_grow_with_the_connections_and_not_with_the_consumers(process):
     process.start([lambda event: process.gate.wait(HANG_S)] * 6, connections=2)
     process.send("a")
     until(lambda: all(map(unacknowledged, process.workers)))
+    assert count_threads("bothends-thread") <= 3, "one may still connect in advance"
     process.gate.set()
     until(lambda: process.handled() == [1] * 6)
     assert [count_threads(f"bothends-{name}") for name in ("reader", "poll")] == [1, 0]
-    assert count_threads("bothends-thread") <= 3, "one has connected in advance"
     until(lambda: not any(lag(desk, process.broker) for desk in process.desks))
     counts = [(one.loop_count, one.idle_loop_count) for one in process.workers]
     until(

@@ -26,6 +26,7 @@ from bothends.core.consuming import HandlerStuck, HandlerTimeout
 from bothends.engine.handling.transactions.verdict import StalledConnectionSide
 from bothends.engine.worker.host_state import AbandonedThreadCalls, StuckThreadKeyLease
 from bothends.engine.worker.shared_state import WorkerSharedState
+from bothends.engine.worker.thread_pool import create_single_use_pool
 from bothends.engine.worker.work import TimedOutWorkItem, WorkStall
 from bothends.stores.rows import ExternalCallPrimaryKey, OrderingKey
 from bothends.telemetry import logs
@@ -194,7 +195,7 @@ class AbandonedThreadWatcher:
             # Log on another thread. A log handler may block, for example to send mail, and the clock thread must not.
             with self._host.lock:
                 log = partial(self._log_too_many, abandoned, effect)
-                self._host.threads.submit(log, lambda _: log())
+                create_single_use_pool(self._host.lock).submit(log, lambda _: log())
         else:
             _log.info("stuck_handlers_ended", consumer=self._shared.group)
 

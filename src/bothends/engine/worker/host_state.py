@@ -1,4 +1,4 @@
-"""Defines what the workers of one process share if they use the same store: the handlers' threads and connections, the
+"""Defines what the workers of one process share if they use the same store: the handlers' connections, the
 connections for background work, and the clocks."""
 
 from __future__ import annotations
@@ -11,7 +11,6 @@ from bothends.engine.worker.clock_thread import DatabaseClock, TimeoutClockThrea
 from bothends.engine.worker.connection_lender import ConnectionLender
 from bothends.engine.worker.host_connections import BackgroundConnectionPool, ConnectionPriority
 from bothends.engine.worker.in_flight_lock import CrossWorkerStateLock
-from bothends.engine.worker.thread_pool import HandlerThreadPool
 from bothends.stores import Store
 from bothends.stores.connection import Connection
 from bothends.stores.rows import ExternalCallPrimaryKey, OrderingKey
@@ -35,14 +34,13 @@ class AbandonedThreadCalls(NamedTuple):
 
 
 class SharedWorkerResources:
-    """The lock, connection pools, thread pool and clocks that the workers of one process share. ``WorkerHost`` adds the
+    """The lock, connection pools and clocks that the workers of one process share. ``WorkerHost`` adds the
     background threads. Any thread may use it."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
         self.lock = CrossWorkerStateLock()
         self.lender = ConnectionLender(self.lock)
-        self.threads = HandlerThreadPool(self.lock)
         self.clock_thread = TimeoutClockThread(self.lock)
         self.connections = BackgroundConnectionPool(store)
         self.withheld_keys: dict[object, StuckThreadKeyLease] = {}

@@ -24,7 +24,7 @@ from bothends.engine.worker.in_flight import InFlightTracker, WorkerPhase
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.slot import HandlerSlot, Waits
 from bothends.engine.worker.tasks import AsyncHandlerTaskRunner
-from bothends.engine.worker.thread_pool import HandlerThreadPool
+from bothends.engine.worker.thread_pool import HandlerThreadPool, create_single_use_pool
 from bothends.engine.worker.work import TimedOutWorkItem
 from bothends.stores.steps import drive
 from bothends.telemetry import logs
@@ -56,10 +56,8 @@ class HandlerRunScheduler:
         self._wake_poller = wake_poller
         self._kind = connection_kind_of(consumer)
         self._first_need = None if shared.has_own_connection() else first_need_of(consumer)
-        self._tasks = AsyncHandlerTaskRunner(shared, self._finish, self._fail) if consumer.is_async else None
-        self._threads = (
-            HandlerThreadPool(self._host.lock, keeps_threads=True) if shared.has_own_thread() else self._host.threads
-        )
+        self._threads = HandlerThreadPool(self._host.lock, keeps_threads=shared.has_own_thread())
+        self._tasks = AsyncHandlerTaskRunner(shared, self._threads, self._finish, self._fail) if consumer.is_async else None
         self._slots: dict[int, HandlerSlot] = {}
         self._running: set[HandlerSlot] = set()
         self._request: ConnectionLoan[PooledConnection] | None = None
@@ -67,7 +65,7 @@ class HandlerRunScheduler:
         self._phase = WorkerPhase.RUNNING
 
     def start(self, connections: int | None) -> None:
-        """Registers the consumer with the host's connection pool, thread pool and clock thread, and begins to start work.
+        """Registers the consumer with the host's connection pool and clock thread, and begins to start work.
         ``connections`` is the setting of that name."""
         config = self._shared.config
         consumer = config.consumer
@@ -76,13 +74,11 @@ class HandlerRunScheduler:
         with self._shared.in_flight_lock as in_flight:
             self._shared.in_flight_lock.on_news = self._react_to_news
             self._host.clock_thread.add(self._check, self._host.clock)
-            for pool in {self._threads, self._host.threads}:
-                pool.count_workers(1)
             in_flight.has_news = True
             # Open one connection ahead, so that the first message need not wait for it. Only the first consumer that needs this
-            # kind of connection does so.
+            # kind of connection does so. A separate thread opens it, so that a consumer with one slot keeps a single thread.
             if consumer.topics and config.store.dialect.has_server and is_first:
-                self._start(slot := HandlerSlot(self._shared, -1), slot.connect(), self._host.threads)
+                self._start(slot := HandlerSlot(self._shared, -1), slot.connect(), create_single_use_pool(self._host.lock))
 
     def halt(self) -> None:
         """Takes the work items away from all handlers that are still running, so that they are rolled back."""
@@ -97,8 +93,9 @@ class HandlerRunScheduler:
     def close(self) -> None:
         with self._host.lock:
             self._host.clock_thread.remove(self._check)
-            for pool in {self._threads, self._host.threads}:
-                pool.count_workers(-1)
+            self._threads.close()
+        if self._tasks is not None:
+            self._tasks.close()
         self._host.lender.remove_worker(self._shared.config.consumer)
 
     # Under the lock

@@ -12,15 +12,18 @@ import contextlib
 import time
 from collections import deque
 from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import cast
 
+from bothends.base.system.executors import EXECUTOR
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
 from bothends.engine.handling.transactions.commands import Commands, Released
 from bothends.engine.worker.connection_borrower import call_on_loop
 from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.slot import HandlerSlot, ReleaseConnectionAndSleep, SlotRequest, Waits
+from bothends.engine.worker.thread_pool import HandlerThreadPool
 
 
 class AsyncHandlerTaskRunner:
@@ -30,12 +33,16 @@ class AsyncHandlerTaskRunner:
     def __init__(
         self,
         shared: WorkerSharedState,
+        threads: HandlerThreadPool,
         finish: Callable[[HandlerSlot], None],
         fail: Callable[[HandlerSlot, BaseException], None],
     ) -> None:
         assert shared.loop is not None
         self._loop = shared.loop
         self._host = shared.host
+        self._threads = threads
+        self._executor = ThreadPoolExecutor(thread_name_prefix="asyncio")
+        """Runs what this consumer's handlers pass to ``asyncio.to_thread``. It starts its threads on demand."""
         self._finish = finish
         self._fail = fail
         self._queue: deque[tuple[HandlerSlot, Waits[None]]] = deque()
@@ -56,9 +63,12 @@ class AsyncHandlerTaskRunner:
                 runner = cast(AsyncHandlerRunner, slot.runner)
                 self._host.lock.afterwards.append(partial(call_on_loop, self._loop, runner.cancel))
 
+    def close(self) -> None:
+        self._executor.shutdown(wait=False)
+
     def _submit_first(self) -> None:
         slot, steps = self._queue[0]
-        self._host.threads.submit(partial(self._step_on_thread, slot, steps), partial(self._fail, slot))
+        self._threads.submit(partial(self._step_on_thread, slot, steps), partial(self._fail, slot))
 
     def _step_on_thread(self, slot: HandlerSlot, steps: Waits[None]) -> Callable[[], None]:
         began_s = time.thread_time()
@@ -84,6 +94,7 @@ class AsyncHandlerTaskRunner:
 
     async def _run(self, slot: HandlerSlot, steps: Waits[None], wanted: SlotRequest | None) -> None:
         runner = cast(AsyncHandlerRunner, slot.runner)
+        EXECUTOR.set(self._executor)
         try:
             while wanted is not None and not isinstance(wanted, ReleaseConnectionAndSleep):
                 wanted = await _execute(runner, steps, wanted)

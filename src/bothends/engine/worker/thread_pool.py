@@ -1,4 +1,5 @@
-"""The pool of handler threads, which all consumers of a host share.
+"""The pool of one consumer's handler threads. A thread never serves two consumers, so thread-local state, such as a selected
+tenant, cannot pass between them.
 
 The pool has neither a size limit nor a queue. Work waits for a connection before it gets a thread, so there is one thread for
 each borrowed connection, and one for each handler that waits without a connection. A fixed size would deadlock once all threads
@@ -12,7 +13,7 @@ from contextvars import copy_context
 from functools import partial
 from typing import TypeAlias
 
-from bothends.base.system.thread_end import end_thread
+from bothends.base.system.thread_end import begin_thread, end_thread
 from bothends.core.thread_context import empty_context
 from bothends.engine.worker.in_flight_lock import CrossWorkerStateLock
 
@@ -36,12 +37,12 @@ class _PoolThreadState:
 
 class HandlerThreadPool:
     """An unbounded pool of threads that run handlers. All methods must be called under the host's lock. With ``keeps_threads``,
-    idle threads do not time out as long as a worker is registered."""
+    idle threads do not time out until the pool is closed."""
 
     def __init__(self, lock: CrossWorkerStateLock, *, keeps_threads: bool = False) -> None:
         self._lock = lock
         self._keeps_threads = keeps_threads
-        self._worker_count = 0
+        self._is_closed = False
         self._idle: list[_PoolThreadState] = []
         """The idle threads. The last one gets the next job, so that the others can time out."""
         self._context = copy_context()
@@ -57,12 +58,11 @@ class HandlerThreadPool:
         else:
             self._lock.afterwards.append(partial(self._start_thread, job, on_failure))
 
-    def count_workers(self, change: int) -> None:
-        """Records that a worker was added (1) or removed (-1). When no worker is left, idle threads end."""
-        self._worker_count += change
-        if not self._worker_count:
-            self._lock.afterwards += [thread.woken.set for thread in self._idle]
-            self._idle.clear()
+    def close(self) -> None:
+        """Ends the idle threads. The other threads end after their job, as do the threads of later jobs."""
+        self._is_closed = True
+        self._lock.afterwards += [thread.woken.set for thread in self._idle]
+        self._idle.clear()
 
     def _start_thread(self, job: Job, on_failure: Callable[[RuntimeError], None]) -> None:
         name = f"bothends-thread-{next(_numbers)}"
@@ -73,6 +73,7 @@ class HandlerThreadPool:
             on_failure(error)
 
     def _run(self, thread: _PoolThreadState) -> None:
+        begin_thread()
         try:
             while thread.job is not None and (last_step := thread.job()) is not None:
                 with self._lock:
@@ -80,7 +81,7 @@ class HandlerThreadPool:
                     self._idle.append(thread)
                     last_step()
                 idle_s = None if self._keeps_threads else IDLE_S
-                if not thread.woken.wait(idle_s if self._worker_count else 0.0):
+                if not thread.woken.wait(0.0 if self._is_closed else idle_s):
                     with self._lock:
                         if thread in self._idle:
                             self._idle.remove(thread)
@@ -89,3 +90,10 @@ class HandlerThreadPool:
                 thread.woken.clear()
         finally:
             end_thread()
+
+
+def create_single_use_pool(lock: CrossWorkerStateLock) -> HandlerThreadPool:
+    """Returns a pool whose threads do not wait for further jobs."""
+    pool = HandlerThreadPool(lock)
+    pool._is_closed = True
+    return pool

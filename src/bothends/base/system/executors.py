@@ -1,0 +1,32 @@
+"""Keeps the threads of ``asyncio.to_thread`` apart when several consumers share an event loop.
+
+An event loop has one default executor, whose threads would carry thread-local state from one consumer to another.
+"""
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextvars import ContextVar
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+EXECUTOR: ContextVar[ThreadPoolExecutor | None] = ContextVar("bothends_executor", default=None)
+"""The executor for the current asyncio task and the tasks that it starts, on a loop prepared by ``route_default_executor``."""
+
+
+class _RoutingExecutor(ThreadPoolExecutor):
+    """Passes each job to the caller's ``EXECUTOR``. It uses its own threads if the caller has none, or has outlived it."""
+
+    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        if (executor := EXECUTOR.get()) is not None:
+            try:
+                return executor.submit(fn, *args, **kwargs)
+            except RuntimeError as error:
+                if "shutdown" not in str(error):
+                    raise
+        return super().submit(fn, *args, **kwargs)
+
+
+def route_default_executor(loop: asyncio.AbstractEventLoop) -> None:
+    """Makes the loop's default executor follow ``EXECUTOR``. Use it only for a loop that bothends has created."""
+    loop.set_default_executor(_RoutingExecutor(thread_name_prefix="asyncio"))
