@@ -413,7 +413,7 @@ def test_findings_use_the_singular_for_one(shelf: Shelf) -> None:
     assert outbox.what == "1 event waits and no relay is alive"
     dead, schema = health.of_consumer(shelf.run(consumer_status(shelf.admin))[0])
     assert dead.what == "1 dead letter of 1 cause"
-    assert schema.what == "1 key waits for a worker that supports a newer event version"
+    assert schema.what == "1 key waits for a worker that supports a newer event version or type"
 
 
 def test_a_rising_share_of_duplicates_is_a_finding_with_its_cause() -> None:

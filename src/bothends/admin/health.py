@@ -406,7 +406,7 @@ def _shared(name: str, status: ConsumerStatus) -> list[HealthFinding]:
 
 
 def _dead_and_blocked(name: str, status: ConsumerStatus) -> list[HealthFinding]:
-    """Finds dead letters that are not on hold, and keys that are blocked by a dead letter or by an unknown event version."""
+    """Finds dead letters that are not on hold, and keys that are blocked by a dead letter or by an unknown version or type."""
     results = []
     if dead := status["dead"] - status["dead_on_hold"]:
         causes = status["fingerprints"] - status["fingerprints_on_hold"]
@@ -434,7 +434,7 @@ def _dead_and_blocked(name: str, status: ConsumerStatus) -> list[HealthFinding]:
         results.append(
             HealthFinding(
                 name,
-                f"{waits} for a worker that supports a newer event version",
+                f"{waits} for a worker that supports a newer event version or type",
                 "deploy the newer worker",
                 "newer_version",
                 status["key_ages_s"].get("schema"),

@@ -7,7 +7,7 @@ letters are exact.
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from bothends.admin import lag, running, troubles, warnings
+from bothends.admin import ignored_types, lag, running, troubles, warnings
 from bothends.admin.console import AdminDatabase, AdminSession, WrongTables
 from bothends.admin.consumer_numbers import consumer_status, loops, never_started
 from bothends.admin.health import HealthFinding, unreachable
@@ -89,6 +89,7 @@ class _AppStatusBuilder:
             database = self._console.database(service)
             outbox = None if database in self._outbox_databases else self._read_outbox(service, database)
             consumers = _consumers_of(self._console, service, database, self._hooks)
+            self._add_ignored_types(service, database, consumers)
             self._loops += database.ask(loops(database.store.admin, service.name))
             self._add_warnings(service, database, with_outbox=outbox is not None)
         except BothendsError as error:
@@ -146,6 +147,18 @@ class _AppStatusBuilder:
         places = {**full_names, service.name: service.name} | ({OUTBOX: f"outbox {service.name}"} if with_outbox else {})
         self._warnings += database.ask(warnings.stored(database.store.admin, places))
         self._warnings += warnings.declared(app.settings[service.name].group_prefix, app.declared(service.name))
+
+    def _add_ignored_types(self, service: Service, database: AdminDatabase, consumers: Sequence[ConsumerStatus]) -> None:
+        """Adds the findings and warnings about events that were ignored although a live worker handles their type."""
+        ignoring = {consumer["group"]: consumer for consumer in consumers if consumer["ignored_types"]}
+        for row, owner, declared in self._console.owned(database) if ignoring else ():
+            if owner is service and (consumer := ignoring.get(row.group)) is not None:
+                has_positions = self._console.has_positions(service)
+                reports = database.ask(ignored_types.find(database.store.admin, row, declared, has_positions=has_positions))
+                consumer["troubles"] += map(troubles.as_json, reports.findings)
+                self._warnings += [
+                    HealthFinding(consumer["consumer"], **troubles.as_json(report)) for report in reports.warnings
+                ]
 
     def _answering_broker(self, service: Service) -> Broker | None:
         """Returns the service's broker, or None if it does not answer. Adds one finding for each unreachable broker."""

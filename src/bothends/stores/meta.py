@@ -69,10 +69,13 @@ ANSWERS: Final = "answers:"
 """A timestamped row for each topic with the consumer's coverage: when it had a handler for which type."""
 RECOVERED: Final = "recovered:"
 """A timestamped row for each topic: the partitions whose position was lost."""
-Seen = Literal["application", "worker", "handler", "received", "ignored", "stall", "start", "address", "bands"]
+HANDLES: Final = "handles:"
+"""A timestamped row for each worker: the event types that it handles, and whether it has stopped."""
+Seen = Literal["application", "worker", "handler", "received", "ignored", "stall", "start", "address", "bands", "outdated"]
 """What workers report of a consumer: their application, their name, their handlers, the types of events with and without a
-handler, errors that stop them from going on, their starts, the address at which they reach the database, and their name again
-if they read bands of priority. Each row has the time of the last report."""
+handler, errors that stop them from going on, their starts, the address at which they reach the database, their name again
+if they read bands of priority, and the workers of 0.4.0 or earlier that they have found beside them. Each row has the time
+of the last report."""
 UNREADABLE_ROW_FIX = "find the program that wrote the row; then restore the row from a backup, or delete it"
 
 _Seconds = Annotated[float, msgspec.Meta(ge=0, le=TIME_MAX)]
@@ -86,6 +89,11 @@ def carried_over_row(consumer: int) -> str:
 def topic_row(prefix: str, consumer: int, topic: str) -> str:
     """Returns the name of a consumer's ``meta`` row about one topic. ``prefix`` is ``READS``, ``ANSWERS`` or ``RECOVERED``."""
     return f"{prefix}{consumer}:{topic}"
+
+
+def handles_row(consumer: int, worker: str) -> str:
+    """Returns the name of the ``meta`` row that lists the event types of one of the consumer's workers."""
+    return f"{HANDLES}{consumer}:{worker}"
 
 
 def seen_prefix(kind: Seen) -> str:
@@ -102,6 +110,7 @@ def consumer_patterns(consumer: int) -> list[str]:
     """Returns SQL LIKE patterns for the names of all ``meta`` rows that belong to the consumer."""
     return [
         carried_over_row(consumer),
+        handles_row(consumer, "%"),
         *(topic_row(prefix, consumer, "%") for prefix in (READS, ANSWERS, RECOVERED)),
         *(seen_row(kind, consumer, "%") for kind in get_args(Seen)),
     ]

@@ -28,7 +28,7 @@ from bothends.engine.worker.stall_detector import PoolWaitMonitor, StallDetector
 from bothends.engine.worker.wait_queue_maintenance import ParkedKeyMaintenance
 from bothends.errors import ConfigError
 from bothends.service.verifiable import cannot_verify
-from bothends.stores import schema
+from bothends.stores import schema, worker_types
 from bothends.stores.common.hosts import PendingHourlyCounts, PolledConsumerState, ProcessedCountReport
 from bothends.stores.common.sequences import wait_longer
 from bothends.stores.common.sessions import Session
@@ -55,6 +55,8 @@ _STALL_S = 15.0
 _STALL_TEXT_MAX = 500
 _NEWER_S = 300.0
 """Seconds between two retries of events whose version was too new for a worker, unless partitions are assigned in between."""
+_OWN_TYPES_S = 3.0
+"""Seconds between two searches for messages that other workers have parked because they lack one of this worker's handlers."""
 _MEASURE_SHARE = 20
 """Measuring the parked messages takes at most a twentieth of the time."""
 _OUTAGE_S = 0.5
@@ -137,7 +139,7 @@ class ConsumerMaintenance:
         self._news = PolledConsumerState(paused=False, full=False, has_parked=False, due_s=None, planned_s=0, unseen_s=0.0)
         """The result of the last poll."""
         self._backoff_until = self._lease_at = self._report_stalls_at = 0.0
-        self._measure_at = self._retry_too_new_at = self._counts_taken_at = 0.0
+        self._measure_at = self._retry_too_new_at = self._wake_own_types_at = self._counts_taken_at = 0.0
         self.counts_due_at = math.inf
         """When ``take_counts`` is to be called; never while nothing has been counted."""
         self.owed_counts: PendingHourlyCounts | None = None
@@ -150,6 +152,7 @@ class ConsumerMaintenance:
         self._abandoned_sessions: list[Session] = []
         self._must_record_application = self._has_retry_work = self._must_measure_parked = True
         self.owes_report = self._is_cut_off = self._is_parking_full = self._must_read_circuits = False
+        self._must_note_outdated = False
         self._membership: tuple[str, Mapping[str, str]] | None = None
         """The id of the broker's cluster, and its ids of the topics. None until this worker is a member of the group. The poll
         thread writes it."""
@@ -223,6 +226,7 @@ class ConsumerMaintenance:
         if self._config.consumer.fed_by_service:
             applications = one_of_each_name(applications)
         if len(applications) > 1 and applications != self.applications:
+            self._must_note_outdated = True
             _log.warning(
                 "consumer_shared",
                 consumer=self.shared.group,
@@ -286,6 +290,9 @@ class ConsumerMaintenance:
         if self._membership is not None and self._must_record_application:
             applications = self._execute_in_transaction(self._inbox.works_for(self.number, self.application, process_name()))
             self.compare_applications(applications)
+        if self._must_note_outdated:
+            self._execute_in_transaction(worker_types.note_outdated(config.store.admin, self._inbox, self.number))
+            self._must_note_outdated = False
         if now >= self._report_stalls_at:
             self._report_stalls(now)
         if (waited_s := shared.host.lender.longest_wait_s(shared.group)) is not None:
@@ -295,6 +302,8 @@ class ConsumerMaintenance:
             self._execute_in_transaction(report)
         if now >= self._retry_too_new_at:
             self._retry_too_new_events()
+        elif news.has_parked and now >= self._wake_own_types_at:
+            self._wake_keys_of_own_types()
         if self._must_read_circuits:
             self._execute_without_transaction(config.failure_gate.refresh(config))
             self._must_read_circuits = False
@@ -330,6 +339,9 @@ class ConsumerMaintenance:
             self._store_hourly_counts()
             self.owed_counts = last_counts
             self._store_hourly_counts()
+            if (consumer := self._config.consumer).topics:
+                stop = worker_types.note_stop(self._config.store.admin, self.number, process_name(), consumer.handlers)
+                self._execute_in_transaction(stop)
             if self.applications:
                 self._execute_in_transaction(self._inbox.leaves(self.number, self.application, process_name()))
             self._execute_in_transaction(self.stall_detector.clear_at_stop())
@@ -415,6 +427,12 @@ class ConsumerMaintenance:
             self._execute_without_transaction(self._inbox.wake_schema(self.number))
             self._has_retry_work = self._must_measure_parked = True
         self._retry_too_new_at = time.monotonic() + _NEWER_S
+
+    def _wake_keys_of_own_types(self) -> None:
+        """Makes the keys due that other workers have parked for this worker's handlers. The same round then leases them."""
+        self._wake_own_types_at = time.monotonic() + _OWN_TYPES_S
+        if self._execute_without_transaction(self._inbox.wake_schema(self.number, self._config.consumer.handlers)):
+            self._has_retry_work = self._must_measure_parked = True
 
     def _record_topic_ids(self, broker: str, topic_ids: Mapping[str, str]) -> None:
         self._connection.begin()

@@ -31,7 +31,7 @@ from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.service import Consumer
 from bothends.service.assumed_topic import warn_of_assumed_topic
 from bothends.service.verifiable import cannot_verify
-from bothends.stores import Store, schema
+from bothends.stores import Store, schema, worker_types
 from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.common.sequences import after_absence
 from bothends.stores.connection import Connection
@@ -235,6 +235,8 @@ def _record_declaration(
     if consumer.topics:
         run(periods.record_periods(row.id), connection)
         run(store.inbox.saw(row.id, "handler", handler_names(consumer)), connection)
+        run(worker_types.note_start(store.admin, row.id, process_name(), consumer.handlers), connection)
+        run(worker_types.note_outdated(store.admin, store.inbox, row.id), connection)
     if consumer.reads_bands:
         run(store.inbox.saw(row.id, "bands", [process_name()]), connection)
     # A release that did not verify deliveries may have run this consumer without an inbox.

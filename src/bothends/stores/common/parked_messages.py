@@ -5,7 +5,7 @@ letter of a message that was published again from a dead-letter topic.
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any, ClassVar, NamedTuple
 
 from bothends.stores.dialect import SqlBuilder
@@ -245,17 +245,28 @@ class ParkedMessageSteps(ABC):
         query = f"update {{s}}.parked set reason = 'behind', parked_at = {{now}} where {KEY} and reason = 'waiting'"
         yield self._of(query, consumer, key)
 
-    def wake_schema(self, consumer: int) -> Steps[None]:
-        """Makes keys that are blocked by an unknown schema version due, because a worker is running that may know that version.
+    def wake_schema(self, consumer: int, types: Collection[str] | None = None) -> Steps[bool]:
+        """Makes keys that are blocked by an unknown event version or type due, because a worker is running that may know it.
+        With ``types``, wakes only the keys that wait for a handler of one of these types. Returns whether any key was waiting.
         Skips locked keys. Runs outside a transaction. Safe to repeat."""
         where = "where consumer = :consumer and state = 'schema'"
-        # Reads first: on SQLite an update waits for the write lock even if it finds no row.
-        if (yield self._texts.sql(f"select 1 from {{s}}.blocked_keys {where} limit 1", consumer=consumer)).rows:
-            yield self._texts.change(
-                f"update {{s}}.blocked_keys set state = 'retrying', next_at = {{now}} {where} and (topic, keyed, key) in "
-                f"(select topic, keyed, key from {{s}}.blocked_keys {where} {{skip}})",
-                consumer=consumer,
+        waiting = f"from {{s}}.blocked_keys b {where}"
+        params: dict[str, Any] = {"consumer": consumer}
+        if types is not None:
+            waiting += (
+                " and (select 1 from {s}.parked p where p.consumer = b.consumer and p.topic = b.topic and p.keyed = b.keyed and "
+                "p.key = b.key and p.reason = 'no_handler' and p.type {text:types} limit 1) is not null"
             )
+            params["types"] = self._texts.values(types)
+        # Reads first: on SQLite an update waits for the write lock even if it finds no row.
+        if not (yield self._texts.sql(f"select 1 {waiting} limit 1", **params)).rows:
+            return False
+        yield self._texts.change(
+            f"update {{s}}.blocked_keys set state = 'retrying', next_at = {{now}} {where} and (topic, keyed, key) in "
+            f"(select topic, keyed, key {waiting} {{skip}})",
+            **params,
+        )
+        return True
 
     def measure(self, consumer: int, most: int) -> Steps[ParkedMessageTotals]:
         """Returns the number and total bytes of the consumer's parked messages, counting up to ``most``. Leaves out messages in

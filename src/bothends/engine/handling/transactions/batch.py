@@ -18,13 +18,13 @@ from itertools import dropwhile
 
 from bothends.base.events import queue_of
 from bothends.core.consuming import DeliveryOutcome, FailureDecision, KeyBlockReason, fingerprint_of_reason
-from bothends.core.error_texts import describe_error
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, Released, Superseded, begin_with
 from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.crash_suspects import Name
 from bothends.engine.handling.transactions.dead_letter_topic import redrive_republished
 from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery, problem_failure
 from bothends.engine.handling.transactions.handler_calls import compute_deadline_s
+from bothends.engine.handling.transactions.newer_workers import WAITS_FOR_HANDLER, mark_handled_elsewhere, wait_for_newer_worker
 from bothends.engine.handling.transactions.old_copies import (
     find_reason_to_refuse,
     mark_former_types,
@@ -61,6 +61,7 @@ class FetchedBatchProcessor(MessageProcessorBase):
         if config.recovered:
             mark_recovered(config, deliveries)
         self._has_old_copies = any([delivery.resent is not None for delivery in deliveries])
+        self._has_unknown_types = any([delivery.handler is None for delivery in deliveries])
         self._is_out_of_time = False
         """Whether a transaction has taken longer than it should. The remaining messages are then given back to the slot, which
         builds smaller batches."""
@@ -68,6 +69,8 @@ class FetchedBatchProcessor(MessageProcessorBase):
     def commands(self) -> Commands[None]:
         try:
             yield from fetch_schemas(self.config.registry, self.deliveries)
+            if self._has_unknown_types:
+                yield from execute_bookkeeping(mark_handled_elsewhere(self.config, self.deliveries))
             if self._has_old_copies:
                 mark_skipped_copies(self.config, self.deliveries)
             until_s = compute_deadline_s(self.config)
@@ -282,7 +285,7 @@ class FetchedBatchProcessor(MessageProcessorBase):
             waiting[delivery.queue] = KeyBlockReason.WAITING.value
             writes.lines.append((delivery, delivery.waiting.line))
         elif delivery.decoded is DecodeStatus.NEWER:
-            self._park_newer_version(delivery, waiting, writes)
+            self._park_for_newer_worker(delivery, waiting, writes)
         elif delivery.decoded is DecodeStatus.BROKEN:
             self._record_failure(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), waiting, writes)
         else:
@@ -293,15 +296,16 @@ class FetchedBatchProcessor(MessageProcessorBase):
     def _park_behind(self, delivery: Delivery, state: str, writes: PendingOutcomeWrites) -> None:
         """Parks a message because its key is blocked. If the key is only in a wait queue, the message is recorded as waiting
         too, instead of as being behind a failure."""
-        self._park_message(delivery, writes, reason=state if state == KeyBlockReason.WAITING.value else "behind")
+        reason = state if state == KeyBlockReason.WAITING.value else "behind"
+        self._park_message(delivery, writes, reason=reason, error="" if delivery.handler_wait_s is None else WAITS_FOR_HANDLER)
 
     def _park_message(self, delivery: Delivery, writes: PendingOutcomeWrites, *, reason: str, error: str = "") -> None:
         self._park_or_dead_letter(delivery, DeliveryOutcome.PARKED, writes, reason=reason, error=error)
 
-    def _park_newer_version(self, delivery: Delivery, waiting: dict[OrderingKey, str], writes: PendingOutcomeWrites) -> None:
-        self._block_key(delivery, KeyBlockReason.SCHEMA, self.config.consumer.schema_patience.total_seconds(), waiting, writes)
-        problem = describe_error(delivery.problem or Exception(), delivery.hide)
-        self._park_message(delivery, writes, reason="schema", error=problem)
+    def _park_for_newer_worker(self, delivery: Delivery, waiting: dict[OrderingKey, str], writes: PendingOutcomeWrites) -> None:
+        reason, error, wait_s = wait_for_newer_worker(self.config, delivery)
+        self._block_key(delivery, KeyBlockReason.SCHEMA, wait_s, waiting, writes)
+        self._park_message(delivery, writes, reason=reason, error=error)
 
     def _record_failure(
         self, delivery: Delivery, failure: FailureDecision, waiting: dict[OrderingKey, str], writes: PendingOutcomeWrites

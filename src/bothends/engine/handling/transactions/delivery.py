@@ -45,7 +45,7 @@ class DecodeStatus(enum.Enum):
     """The record is from a topic and has no handler for its type, or an upcaster has dropped it. It is acknowledged without an
     inbox row."""
     NEWER = "newer"
-    """The event's version is newer than this process knows, as in a rolling upgrade."""
+    """The event's version is newer than this process knows, or only other workers handle its type, as in a rolling release."""
     BROKEN = "broken"
     """The record cannot be decoded."""
 
@@ -129,6 +129,8 @@ class Delivery(msgspec.Struct, eq=False):
     dropped: bool = False
     """Whether the message's id is recorded although it does not run: an upcaster has dropped its event, or its handler was
     removed."""
+    handler_wait_s: float | None = None
+    """Set if only other workers handle the message's type: the seconds after which it stops waiting, unless one is seen again."""
     resent: ResentEventHeader | None = None
     """Set if the message may be an old copy: from a resend, a restored backup or a recovery."""
     _quotable: dict[str, str] | None = None

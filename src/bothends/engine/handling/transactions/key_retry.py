@@ -13,7 +13,6 @@ from functools import partial
 from itertools import takewhile
 
 from bothends.core.consuming import DeliveryOutcome, FailureDecision, InboxMessageState, KeyBlockReason, fingerprint_of_reason
-from bothends.core.error_texts import describe_error
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, Released, Superseded, begin_with
 from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.delivery import (
@@ -22,6 +21,11 @@ from bothends.engine.handling.transactions.delivery import (
     ParkInWaitQueueDecision,
     problem_failure,
     read_stored,
+)
+from bothends.engine.handling.transactions.newer_workers import (
+    has_waited_for_handler,
+    mark_handled_elsewhere,
+    wait_for_newer_worker,
 )
 from bothends.engine.handling.transactions.pending_writes import PendingOutcomeWrites
 from bothends.engine.handling.transactions.sequences import find_out_of_sequence
@@ -114,7 +118,9 @@ class ParkedKeyRetrier(MessageProcessorBase):
             yield from self.inbox.leave_line(self.config.number, self.lease)
             self._is_in_line = False
         messages = yield from self.inbox.heads(self.config.number, self.lease.key, most)
-        self._unsettled = [read_stored(self.config.consumer, stored) for stored in messages]
+        deliveries = [read_stored(self.config.consumer, stored) for stored in messages]
+        yield from mark_handled_elsewhere(self.config, deliveries)
+        self._unsettled = deliveries
         if not messages:
             yield from self._free_empty_key()
 
@@ -275,9 +281,11 @@ class ParkedKeyRetrier(MessageProcessorBase):
             writes.removed.append(_get_parked_position(delivery))
             writes.redriven += _list_redriven_dead_letters(delivery)
         elif delivery.decoded is DecodeStatus.NEWER and delivery.failure is None:
-            self._postpone_newer_version(delivery, writes)
+            self._postpone_for_newer_worker(delivery, writes)
         elif delivery.decoded is DecodeStatus.BROKEN:
-            self._record_failure(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), writes)
+            # After a rollback, the workers would have ignored a message that was parked for the newer release.
+            hold = self.config.retry.then == "hold" and not has_waited_for_handler(delivery)
+            self._record_failure(delivery, problem_failure(delivery, hold=hold), writes)
         else:
             assert delivery.failure is not None
             self._record_failure(delivery, delivery.failure, writes)
@@ -297,19 +305,14 @@ class ParkedKeyRetrier(MessageProcessorBase):
         writes.waiting = waiting
         writes.outcomes.append((delivery, DeliveryOutcome.PARKED))
 
-    def _postpone_newer_version(self, delivery: Delivery, writes: _KeyRetryWrites) -> None:
-        stored = delivery.stored
-        assert stored is not None
-        patience_s = self.config.consumer.schema_patience.total_seconds()
-        # Time in a wait queue, for a limit or an outage, does not count towards ``schema_patience``.
-        waited_s = 0.0 if stored.reason == KeyBlockReason.WAITING.value else stored.parked_s
-        if waited_s >= patience_s:
+    def _postpone_for_newer_worker(self, delivery: Delivery, writes: _KeyRetryWrites) -> None:
+        reason, error, wait_s = wait_for_newer_worker(self.config, delivery)
+        if wait_s <= 0:
             self._record_failure(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), writes)
             return
-        problem = describe_error(delivery.problem or Exception(), delivery.hide)
-        writes.postponed = delivery.to_stored(reason="schema", error=problem, fingerprint="")
+        writes.postponed = delivery.to_stored(reason=reason, error=error, fingerprint="")
         writes.state = KeyBlockReason.SCHEMA
-        writes.delay_s = patience_s - waited_s
+        writes.delay_s = wait_s
         writes.outcomes.append((delivery, DeliveryOutcome.PARKED))
 
     def _record_failure(self, delivery: Delivery, failure: FailureDecision, writes: _KeyRetryWrites) -> None:

@@ -1,0 +1,101 @@
+"""Finds events that a consumer has ignored although one of its live workers has a handler for their type."""
+
+import math
+import shlex
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from bothends.service import Consumer
+from bothends.stores import coverage, worker_types
+from bothends.stores.consumers import WORKER_GONE_S, StoredConsumer, reset_ages_s, seen
+from bothends.stores.contract import AdminSteps
+from bothends.stores.coverage import ConsumerCoveredPeriods
+from bothends.stores.operations.audit_log import LOST_S
+from bothends.stores.steps import Steps
+from bothends.stores.troubles import HealthProblem
+
+_BEFORE_S = 3_600.0
+"""Ignored events cause a warning up to this many seconds before a handler's first start. A reset goes back as far again."""
+_WARNED_S = 86_400.0
+"""Seconds after the last ignored event for which the warning is shown."""
+_READING_S = 1.0
+"""Tolerance in seconds for comparing ages that different statements have read."""
+
+
+class IgnoredTypeReports(NamedTuple):
+    findings: list[HealthProblem]
+    """About events that were ignored after the first worker with their handler had started."""
+    warnings: list[HealthProblem]
+    """About events that were ignored shortly before that."""
+
+
+class _IgnoredType(NamedTuple):
+    type: str
+    topics: list[str]
+    ignored_s: float
+    """When a worker last reported that it had ignored an event of the type, in Unix seconds."""
+    added_s: float
+    """When the first worker with the handler started."""
+
+
+def find(
+    admin: AdminSteps, row: StoredConsumer, declared: Consumer | None, *, has_positions: bool
+) -> Steps[IgnoredTypeReports]:
+    """Returns the reports about one consumer. A reset of the consumer ends those about the events that it ignored before."""
+    reports = IgnoredTypeReports([], [])
+    workers = yield from worker_types.read(admin, row.id)
+    handled = {type_ for worker in workers.values() if worker.is_live for type_ in worker.types}
+    covered = yield from coverage.answered(admin, row.id)
+    for ignored in _select_recent(covered, handled, declared):
+        age_s = covered.now_s - ignored.ignored_s
+        reset_s = math.inf
+        for topic in ignored.topics:
+            reset_s = min([reset_s, *(yield from reset_ages_s(admin, row.name, topic))])
+        if reset_s <= age_s + _READING_S:
+            continue
+        # A worker reports what it has ignored some seconds later. Unless a worker that does not park unknown types was running,
+        # a report just after the handler's start is therefore about earlier events.
+        mixed_ages_s = (yield from seen(admin, "outdated", row.id)).values()
+        was_mixed = any(covered.now_s - mixed_s >= ignored.added_s - WORKER_GONE_S for mixed_s in mixed_ages_s)
+        is_loss = ignored.ignored_s > ignored.added_s + (0.0 if was_mixed else WORKER_GONE_S)
+        repair = _describe_repair(row.name, ignored, covered, declared, has_positions=has_positions)
+        if is_loss:
+            what = f"events of type {ignored.type} were ignored after a worker with a handler for them had started"
+            fix = f"deploy the handler to all workers; then {repair}"
+            reports.findings.append(HealthProblem("type_ignored", what, fix))
+        elif age_s < _WARNED_S:
+            what = f"events of type {ignored.type} were ignored shortly before the first worker with a handler for them started"
+            reports.warnings.append(HealthProblem("type_ignored", what, f"if the handler needs those events, {repair}"))
+    return reports
+
+
+def _select_recent(covered: ConsumerCoveredPeriods, handled: set[str], declared: Consumer | None) -> Iterator[_IgnoredType]:
+    """Yields the types in ``handled`` that were recently ignored, but not long before their handler was added."""
+    for type_ in sorted(handled & covered.ignored.keys()):
+        added = {topic: period.noted for topic in covered.topics if (period := covered.stretch(topic, type_)) is not None}
+        handler = None if declared is None or declared.declared_topics is not None else declared.handlers.get(type_)
+        topics = [topic for topic in sorted(added) if handler is not None and topic == handler.event.topic] or sorted(added)
+        ignored_s = covered.ignored[type_]
+        if added and ignored_s > max(covered.now_s - LOST_S, min(added.values()) - _BEFORE_S):
+            yield _IgnoredType(type_, topics, ignored_s, min(added.values()))
+
+
+def _describe_repair(
+    name: str, ignored: _IgnoredType, covered: ConsumerCoveredPeriods, declared: Consumer | None, *, has_positions: bool
+) -> str:
+    add_again = "add the missing events again, using your application's data"
+    if not has_positions:
+        return f"{add_again}: a queue broker does not keep acknowledged messages, so the consumer cannot be reset"
+    if declared is not None and not declared.inbox:
+        return f"{add_again}: the consumer has no inbox, so a reset would also repeat the events that it has handled"
+    # Do not go back to events that were skipped on purpose, or whose inbox rows are gone.
+    earliest_s = max(covered.purged_until, *map(covered.skipped_until, ignored.topics))
+    to_s = max(min(ignored.added_s, ignored.ignored_s) - _BEFORE_S, earliest_s)
+    to = datetime.fromtimestamp(to_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    topic = f" --topic {shlex.quote(ignored.topics[0])}" if len(ignored.topics) == 1 else ""
+    return (
+        f"wait until the consumer has no lag, stop its workers, run `bothends consumers reset {name}{topic} --to {to}`, and start "
+        "them again. Choose an earlier time if the ignored events are older. They arrive out of order, after newer events with "
+        "the same key"
+    )
