@@ -95,7 +95,7 @@ def _describe_repair(
     to = datetime.fromtimestamp(to_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     topic = f" --topic {shlex.quote(ignored.topics[0])}" if len(ignored.topics) == 1 else ""
     return (
-        f"wait until the consumer has no lag, stop its workers, run `bothends consumers reset {name}{topic} --to {to}`, and start "
-        "them again. Choose an earlier time if the ignored events are older. They arrive out of order, after newer events with "
-        "the same key"
+        f"wait until the consumer has no lag, stop its workers, run `bothends consumers reset {name}{topic} --to {to}`, and "
+        "start them again. Choose an earlier time if the ignored events are older. They arrive out of order, after newer "
+        "events with the same key"
     )

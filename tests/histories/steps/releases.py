@@ -23,10 +23,10 @@ def add_handler_side_by_side(world):
     before, release = world.release, _with_next_handler(world)
     world.declare(release)
     new_workers = world.new_process("work", member=1)
+    if "orders" not in world.paused:  # only the events from before the first new worker may be ignored
+        excuses.no_handler(world, set(release.consumer("orders").handlers) - set(before.consumer("orders").handlers))
     world.traffic()
     world.settle()
-    if "orders" not in world.paused:
-        excuses.no_handler(world, set(release.consumer("orders").handlers) - set(before.consumer("orders").handlers))
     world.stop(relay=False)
     world.workers = new_workers
 

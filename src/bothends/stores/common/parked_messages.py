@@ -254,8 +254,8 @@ class ParkedMessageSteps(ABC):
         params: dict[str, Any] = {"consumer": consumer}
         if types is not None:
             waiting += (
-                " and (select 1 from {s}.parked p where p.consumer = b.consumer and p.topic = b.topic and p.keyed = b.keyed and "
-                "p.key = b.key and p.reason = 'no_handler' and p.type {text:types} limit 1) is not null"
+                " and (select 1 from {s}.parked p where p.consumer = b.consumer and p.topic = b.topic and p.keyed = b.keyed "
+                "and p.key = b.key and p.reason = 'no_handler' and p.type {text:types} limit 1) is not null"
             )
             params["types"] = self._texts.values(types)
         # Reads first: on SQLite an update waits for the write lock even if it finds no row.
