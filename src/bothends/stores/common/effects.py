@@ -81,16 +81,20 @@ class ExternalCallSteps:
         return ExternalCallRow(state, key, value, error, runs, bool(leased), left_s, outputs, age_s, bool(is_open), decided_s)
 
     def of_messages(self, consumer: int, names: Collection[tuple[str, str]]) -> Steps[list[RecordedCall]]:
-        """Returns the ``ctx.once`` calls of these messages (source, id), sorted by name. Runs in or outside a transaction."""
-        result = yield self._texts.sql(
-            f"select source, message_id, name, key, error, {IS_OPEN}, outputs from {{s}}.effects "
-            f"where consumer = :consumer and message_id {{text:ids}} and {IS_CALL} order by name",
-            consumer=consumer,
-            ids=self._texts.values({id for _, id in names}),
-        )
-        wanted = set(names)
-        calls = (RecordedCall(*row) for row in result.rows)
-        return [call._replace(is_open=bool(call.is_open)) for call in calls if (call.source, call.message_id) in wanted]
+        """Returns the ``ctx.once`` calls of these messages (source, id), each message's sorted by name. Runs in or outside a
+        transaction."""
+        calls = []
+        # Without statistics, PostgreSQL's generic plan for a list of ids would read all calls of the consumer.
+        for source, id in dict.fromkeys(names):
+            result = yield self._texts.sql(
+                f"select source, message_id, name, key, error, {IS_OPEN}, outputs from {{s}}.effects "
+                f"where consumer = :consumer and message_id = :id and source = :source and {IS_CALL} order by name",
+                consumer=consumer,
+                id=id,
+                source=source,
+            )
+            calls += [RecordedCall(*row) for row in result.rows]
+        return [call._replace(is_open=bool(call.is_open)) for call in calls]
 
     def is_first_run(self, consumer: int, name: tuple[str, str], key: OrderingKey) -> Steps[bool]:
         """Returns whether a message (source, id) has no inbox row and no ``ctx.once`` call, and its key is not blocked."""
