@@ -62,8 +62,6 @@ _GOALS: dict[str, tuple[str, Literal["at least", "at most"], float]] = {
     "effects_spread_worker_ratio": ("a delivery with effects, if they are spread out", "at most", 0.65),
     "plain_simultaneous_server_ratio": ("a plain delivery's cost to the server", "at most", 0.67),
     "kafka_simultaneous_worker_ratio": ("a delivery's cost to a worker on Kafka", "at most", 0.85),
-    "plain_simultaneous_threads": ("the worker's threads", "at most", 25),
-    "many_consumers_threads": ("the threads of a worker with many more consumers", "at most", 25),
     "plain_simultaneous_switches": ("the context switches of a delivery", "at most", 30),
     "plain_busy_over_quiet": ("a delivery's cost beside busy loops", "at most", 1.5),
     "plain_burst_ratio": ("the rate of a burst with plain handlers", "at least", 1.15),

@@ -5,6 +5,7 @@ from collections.abc import Collection, Container, Mapping, Sequence
 from typing import NamedTuple
 
 from bothends.base.codecs.cloudevents import from_record
+from bothends.base.events import topic_of
 from bothends.brokers.contract import Broker, StartAt
 from bothends.engine.repairs.topic_records import pages
 from bothends.engine.worker.moved_handlers import declared_as
@@ -175,7 +176,8 @@ class HandlerActivePeriodRecorder:
     def _list_handled_types(self, topic: str) -> list[str]:
         consumer = self._consumer
         has_all = consumer.declared_topics is not None or topic == consumer.own_topic
-        return [type_ for type_, handler in consumer.handlers.items() if has_all or handler.event.topic == topic]
+        topics = {type_: topic_of(handler.event, consumer.service.name) for type_, handler in consumer.handlers.items()}
+        return [type_ for type_ in topics if has_all or topics[type_] == topic]
 
     def _had_handler_until_now(
         self, coverage: ConsumerCoveredPeriods, topic: str, type_: str, handled_types: Container[str]

@@ -297,6 +297,8 @@ class ConsumerMaintenance:
             self._report_stalls(now)
         if (waited_s := shared.host.lender.longest_wait_s(shared.group)) is not None:
             self._execute_in_transaction(self._connection_waits.report_if_long(waited_s))
+        if config.outside_commits.has_new_commit and config.outside_commits.is_due(now):
+            self._execute_in_transaction(config.outside_commits.report(config.store.admin, shared.group, now))
         if shared.deadlocks.is_frequent():
             report = shared.deadlocks.report(config.store.admin, shared.group, config.consumer.subtype_deadlock_fix)
             self._execute_in_transaction(report)

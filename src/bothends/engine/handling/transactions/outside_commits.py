@@ -23,17 +23,17 @@ class OutsideCommits:
 
     def __init__(self) -> None:
         self._lines: dict[str, None] = {}
-        self._has_new_commit = False
+        self.has_new_commit = False
         self._report_at_s = -math.inf
 
     def note(self, line: str) -> None:
         if line not in self._lines and len(self._lines) < _LINES_MAX:
             self._lines[line] = None
             self._report_at_s = -math.inf
-        self._has_new_commit = True
+        self.has_new_commit = True
 
     def is_due(self, now_s: float) -> bool:
-        return self._has_new_commit and now_s >= self._report_at_s
+        return self.has_new_commit and now_s >= self._report_at_s
 
     def report(self, texts: SqlBuilder, consumer: str, now_s: float) -> Steps[None]:
         lines = list(self._lines)
@@ -42,4 +42,4 @@ class OutsideCommits:
         )
         yield from warnings.note(texts, consumer, HealthProblem("outside_commit", description, _FIX), _LASTS_S)
         if len(lines) == len(self._lines):
-            self._has_new_commit, self._report_at_s = False, now_s + _RENEWED_S
+            self.has_new_commit, self._report_at_s = False, now_s + _RENEWED_S
