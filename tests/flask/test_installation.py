@@ -14,6 +14,7 @@ from bothends.flask import install
 from bothends.stores import open_store, schema
 from bothends.stores.schema_detection import missing
 from bothends.stores.steps import run
+from bothends.testing import Harness
 from tests.engine.worker.conftest import Booked
 from tests.flask.test_handlers import application
 
@@ -43,6 +44,12 @@ def test_a_wrong_call_is_refused():
         install(db, app, Service("shop"))
     with pytest.raises(ConfigError, match="already has a session_factory"):
         install(app, db, Service("shop", session_factory=sessionmaker()))
+
+
+def test_the_harness_refuses_an_in_memory_database_that_it_cannot_reach():
+    service = Service("shop")
+    with application("sqlite://", service), pytest.raises(ConfigError, match="configure the application with a file"):
+        Harness(service, database=service.database).__enter__()
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from bothends.base.events import topic_of
 from bothends.service import Consumer
 from bothends.stores import coverage, worker_types
 from bothends.stores.consumers import WORKER_GONE_S, StoredConsumer, reset_ages_s, seen
@@ -75,7 +76,8 @@ def _select_recent(covered: ConsumerCoveredPeriods, handled: set[str], declared:
     for type_ in sorted(handled & covered.ignored.keys()):
         added = {topic: period.noted for topic in covered.topics if (period := covered.stretch(topic, type_)) is not None}
         handler = None if declared is None or declared.declared_topics is not None else declared.handlers.get(type_)
-        topics = [topic for topic in sorted(added) if handler is not None and topic == handler.event.topic] or sorted(added)
+        own_topic = None if declared is None or handler is None else topic_of(handler.event, declared.service.name)
+        topics = [topic for topic in sorted(added) if topic == own_topic] or sorted(added)
         ignored_s = covered.ignored[type_]
         if added and ignored_s > max(covered.now_s - LOST_S, min(added.values()) - _BEFORE_S):
             yield _IgnoredType(type_, topics, ignored_s, min(added.values()))

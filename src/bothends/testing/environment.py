@@ -15,6 +15,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
 from bothends.core.on_dead import last_report
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.running.sqlalchemy_orm import FrameworkSessionFactory
 from bothends.engine.handling.transactions.commands import Commands
 from bothends.engine.handling.transactions.delivery import read
 from bothends.errors import ConfigError
@@ -99,6 +100,15 @@ class HarnessEnvironment:
     def _admit(self) -> list[str]:
         """Raises ConfigError for services that cannot run here. Returns the URLs of further databases that handlers may use."""
         refuse_django(self.services)
+        for service in self.services:
+            is_own = (
+                isinstance(service.session_factory, FrameworkSessionFactory) and self._urls[service.name] == service.database
+            )
+            if is_own and service.database in ("sqlite:///", "sqlite:///:memory:"):
+                raise ConfigError(
+                    f"the harness cannot reach the in-memory database of service {service.name}'s application, so it would "
+                    "find no events; configure the application with a file, such as sqlite:///test.db"
+                )
         return []
 
     # Opening and closing
