@@ -91,7 +91,8 @@ def test_the_last_flush_has_the_applications_listeners_and_context_and_teardown_
 
     def handler(placed):
         g.order = placed.order
-        db.session.add(shop.Stock(sku=shop.sku, amount=1))
+        with shop.app.app_context():
+            db.session.add(shop.Stock(sku=shop.sku, amount=1))
 
     assert shop.desk.declare(handler).deliver(shop.desk.record("1", "a")) == ["processed"]
     assert (flushed, shop.amounts()) == ([("shop", "a")], [1])

@@ -11,6 +11,7 @@ from sqlalchemy.orm import sessionmaker
 
 from bothends import ConfigError, Service
 from bothends.flask import install
+from bothends.service.application import of
 from bothends.stores import open_store, schema
 from bothends.stores.schema_detection import missing
 from bothends.stores.steps import run
@@ -46,6 +47,25 @@ def test_a_wrong_call_is_refused():
         install(app, db, Service("shop", session_factory=sessionmaker()))
 
 
+@pytest.mark.parametrize(
+    ("own", "same", "other"),
+    [
+        ("sqlite:///{}/shop.db", "sqlite:///shop.db", "sqlite:///other.db"),
+        ("postgresql://app@pooler/shop", "postgresql://relay@primary:5433/shop", "postgresql://app@pooler/other"),
+    ],
+    ids=["sqlite", "postgresql"],
+)
+def test_another_database_than_the_applications_is_refused(own, same, other, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    service = Service("shop")
+    with application(own.format(tmp_path), service):
+        monkeypatch.setenv("BOTHENDS_DATABASE_URL", same)
+        assert of(service).settings["shop"].database_url == same
+        monkeypatch.setenv("BOTHENDS_DATABASE_URL", other)
+        with pytest.raises(ConfigError, match="BOTHENDS_DATABASE_URL names"):
+            of(service)
+
+
 def test_the_harness_refuses_an_in_memory_database_that_it_cannot_reach():
     service = Service("shop")
     with application("sqlite://", service), pytest.raises(ConfigError, match="configure the application with a file"):
@@ -55,7 +75,7 @@ def test_the_harness_refuses_an_in_memory_database_that_it_cannot_reach():
 @pytest.mark.parametrize(
     "driver", ["sqlite", *(pytest.param(name, marks=pytest.mark.needs("postgresql")) for name in ("psycopg", "psycopg2"))]
 )
-def test_create_all_creates_the_bothends_tables_once(driver, request, tmp_path):
+def test_create_all_creates_the_bothends_tables_once_and_drop_all_empties_them(driver, request, tmp_path):
     url = f"sqlite:///{tmp_path}/shop.db" if driver == "sqlite" else request.getfixturevalue("pg_database")
     service = Service("shop")
     with application(url.replace("postgresql:", f"postgresql+{driver}:"), service) as (app, db), app.app_context():
@@ -64,7 +84,14 @@ def test_create_all_creates_the_bothends_tables_once(driver, request, tmp_path):
         db.session.commit()
         db.create_all()
         store = open_store(url)
-        assert db.session.scalar(text(f"select count(*) from {store.admin.table('outbox')}")) == 1
+        count = text(f"select count(*) from {store.admin.table('outbox')}")
+        tables = [db.Table(name, db.Column("id", db.Integer)) for name in ("a", "b")]
+        db.create_all()
+        db.metadata.drop_all(db.engine, tables[:1])
+        assert db.session.scalar(count) == 1
+        db.session.rollback()
+        db.drop_all()
+        assert db.session.scalar(count) == 0
     connection = store.connect()
     assert (schema.status(store).ok, run(missing(store.admin), connection)) == (True, [])
     connection.close()

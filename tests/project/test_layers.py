@@ -24,9 +24,9 @@ def test_no_package_is_left_out_of_the_contract_on_databases() -> None:
     assert {f"bothends.{name}" for name in names - MAY_KNOW_DATABASES - KNOW_NOTHING} == set(databases["source_modules"])
 
 
-def test_the_top_level_has_at_most_thirty_entries() -> None:
+def test_the_top_level_has_at_most_thirty_one_entries() -> None:
     entries = {path.relative_to(PACKAGE).parts[0] for path in PACKAGE.rglob("*.*") if path.suffix != ".pyc"}
-    assert len(entries) <= 30
+    assert len(entries) <= 31
 
 
 def features_named_in(source: str) -> set[str]:

@@ -21,12 +21,13 @@ from django.urls import set_script_prefix
 
 from bothends.base.contexts import RUNNING
 from bothends.base.system.thread_end import at_thread_end
+from bothends.core.statement_kinds import is_setting, is_write
 from bothends.django.leftovers import ConnectionAttributesSnapshot, changed_ones_replaced
 from bothends.engine.handling.running.effects_scope import EffectsHandlerScope
 from bothends.engine.handling.running.handler_scope import HandlerScope
 from bothends.engine.handling.running.orm import OrmAdapter
 from bothends.errors import EffectNotAllowed, StoreUnavailable
-from bothends.integrations.django_writes import JUDGE, is_setting, is_write, warn
+from bothends.integrations.django_writes import JUDGE, warn
 from bothends.service import Consumer, name_of
 from bothends.stores.common import tasks
 from bothends.stores.dialect import AdminSteps

@@ -16,13 +16,14 @@ from typing import Any, TypeVar
 from django.db import DatabaseError, connections, transaction
 
 from bothends.base.contexts import RUNNING
+from bothends.core.statement_kinds import is_write
 from bothends.django.conf import configured
 from bothends.django.leftovers import ConnectionAttributesSnapshot
 from bothends.django.orm import DjangoOrm, call_after_commit
 from bothends.django.threads import other_threads_watched
 from bothends.engine.handling.running.handler_scope import HandlerScope
 from bothends.errors import ConfigError, EffectNotAllowed
-from bothends.integrations.django_writes import JUDGE, is_write
+from bothends.integrations.django_writes import JUDGE
 from bothends.stores import open_store, steps
 from bothends.stores.common import tasks
 from bothends.stores.dialect import AdminSteps

@@ -10,7 +10,8 @@ from typing import Any
 
 from django.db.backends.signals import connection_created
 
-from bothends.integrations.django_writes import JUDGE, is_write, warn, watch
+from bothends.core.statement_kinds import is_write
+from bothends.integrations.django_writes import JUDGE, warn, watch
 
 
 def _from_a_thread(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:

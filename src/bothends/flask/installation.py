@@ -1,23 +1,24 @@
 """Connects a service to a Flask application: its database, its handlers' sessions and its migrations."""
 
-from urllib.parse import quote, urlencode
+from functools import partial
 
 from flask import Flask
 from flask_sqlalchemy import SQLAlchemy
-from sqlalchemy import URL
 
+from bothends.base.config.urls import identify_database, mask
 from bothends.errors import ConfigError
 from bothends.flask.sessions import FlaskSessionFactory
 from bothends.flask.tables import manage_tables
 from bothends.service import Service
+from bothends.stores.sqlalchemy_engines import format_url
 
 
 def install(app: Flask, db: SQLAlchemy, service: Service) -> None:
     """Runs the handlers of ``service`` in an application context of ``app``, with ``db.session`` in the worker's transaction.
 
-    Call it after ``db.init_app(app)``. The service uses the database of ``db.engine``, unless it has its own ``database=``.
-    ``db.create_all()`` then also creates the bothends tables, and Flask-Migrate ignores them. If an application factory calls
-    it several times, the service uses the latest application.
+    Call it after ``db.init_app(app)``. The service uses the database of ``db.engine``; its own ``database=`` may only name
+    another host or user. ``db.create_all()`` then also creates the bothends tables, and Flask-Migrate ignores them. If an
+    application factory calls this function several times, the service uses the latest application.
 
     Raises:
         ConfigError: If ``db`` is not initialised for ``app`` or has no default database, or if the service has a
@@ -37,17 +38,17 @@ def install(app: Flask, db: SQLAlchemy, service: Service) -> None:
     # Reading ``db.engine`` would need an application context, whose teardown functions may not be ready to run yet.
     if (engine := db._app_engines[app].get(None)) is None:
         raise ConfigError(f"the application {app.name} has no default database for its events: set SQLALCHEMY_DATABASE_URI")
-    if service.database is None or (earlier is not None and service.database == _format_url(earlier.url)):
-        service.database = _format_url(engine.url)
+    if service.database is None or (earlier is not None and service.database == format_url(earlier.url)):
+        service.database = format_url(engine.url)
     service.session_factory = FlaskSessionFactory(app, db, engine.url)
+    service.check_database = partial(_refuse_other_database, format_url(engine.url))
     manage_tables(app, db, service.schema)
 
 
-def _format_url(url: URL) -> str:
-    """Returns an engine's URL as a database URL. SQLAlchemy's own rendering escapes a file's path, and writes spaces in ways
-    that libpq does not read."""
-    if url.get_backend_name() == "sqlite":
-        path = url.database or ""
-        return f"sqlite:///{path.removeprefix('file:') if url.query.get('uri') else path}"
-    without_query = url.set(query={}).render_as_string(hide_password=False).replace(" ", "%20")
-    return f"{without_query}?{urlencode(url.query, doseq=True, quote_via=quote)}".removesuffix("?")
+def _refuse_other_database(own_url: str, url: str, origin: str) -> None:
+    """Raises ConfigError if relays would not find the events that views add. Host and user may differ, as with a pooler."""
+    if identify_database(url) != identify_database(own_url):
+        raise ConfigError(
+            f"{origin} names {mask(url)}, but the Flask application adds its events to {mask(own_url)}; remove that setting, "
+            "or make both name the same database"
+        )

@@ -11,11 +11,11 @@ from sqlalchemy import URL, Connection, event
 from sqlalchemy.orm import Session
 
 from bothends.base.contexts import RUNNING
+from bothends.core.statement_kinds import is_write
 from bothends.engine.handling.running.handler_scope import HandlerScope
 from bothends.engine.handling.running.runner_core import end_if_forked
 from bothends.engine.handling.running.sqlalchemy_orm import FrameworkSessionFactory, SqlalchemyOrm
 from bothends.errors import EffectNotAllowed
-from bothends.integrations.django_writes import is_write
 
 _RUNNING_HANDLER: ContextVar[tuple[SQLAlchemy, HandlerScope] | None] = ContextVar("bothends_flask_handler", default=None)
 
@@ -31,6 +31,8 @@ class FlaskSessionFactory(FrameworkSessionFactory):
         self.url = url
         if not isinstance(db.session.registry, _HandlerSessionRegistry):
             db.session.registry = cast("Any", _HandlerSessionRegistry(db))
+        if "do_teardown_appcontext" not in vars(app):
+            _give_teardown_its_own_session(app)
         self._session_class = _make_session_class(db, url)
 
     def __call__(self, **options: Any) -> Session:
@@ -38,6 +40,20 @@ class FlaskSessionFactory(FrameworkSessionFactory):
 
     def create_orm(self, consumer: str, url: str) -> SqlalchemyOrm:
         return _FlaskOrm(consumer, self, url)
+
+
+def _give_teardown_its_own_session(app: Flask) -> None:
+    """Hides the handler's session from teardown functions, which may commit or roll back ``db.session``."""
+    original = app.do_teardown_appcontext
+
+    def tear_down(*arguments: Any, **options: Any) -> None:
+        token = _RUNNING_HANDLER.set(None)
+        try:
+            original(*arguments, **options)
+        finally:
+            _RUNNING_HANDLER.reset(token)
+
+    vars(app)["do_teardown_appcontext"] = tear_down
 
 
 def _make_session_class(db: SQLAlchemy, url: URL) -> type[Session]:
@@ -110,7 +126,6 @@ class _FlaskOrm(SqlalchemyOrm):
                         end_if_forked(process)
                     SqlalchemyOrm.finish(self)
                 finally:
-                    # Teardown functions get an ordinary session, which they may commit or roll back.
                     _RUNNING_HANDLER.reset(token)
 
         return call_in_app_context

@@ -1,4 +1,5 @@
-"""Makes ``db.create_all()`` create the bothends tables, and keeps Flask-Migrate from dropping them. They have no models."""
+"""Includes the bothends tables in ``db.create_all()`` and ``db.drop_all()``, and keeps Flask-Migrate from dropping them. They
+have no models."""
 
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -6,13 +7,14 @@ from typing import Any
 
 from flask import Flask, appcontext_pushed
 from flask_sqlalchemy import SQLAlchemy
-from sqlalchemy import Connection, event
+from sqlalchemy import Connection, event, inspect
 
 from bothends.base.config.urls import DATABASES
 from bothends.integrations.alembic import include_name
 from bothends.stores import open_store, schema
 from bothends.stores.caller_transaction import SqlalchemyExecutor
-from bothends.stores.steps import Sql, SqlResult, run
+from bothends.stores.sqlalchemy_engines import SqlalchemySchemaExecutor
+from bothends.stores.steps import run
 
 _SCHEMAS = "bothends.schemas"
 """The key of the installed services' schemas, in the application's ``extensions`` and in the metadata's ``info``."""
@@ -21,6 +23,7 @@ _SCHEMAS = "bothends.schemas"
 def manage_tables(app: Flask, db: SQLAlchemy, schema_name: str) -> None:
     if _SCHEMAS not in db.metadata.info:
         event.listen(db.metadata, "after_create", _create_missing_tables)
+        event.listen(db.metadata, "after_drop", _empty_tables)
     app.extensions[_SCHEMAS] = db.metadata.info.setdefault(_SCHEMAS, set())
     app.extensions[_SCHEMAS].add(schema_name)
     # The application may set Flask-Migrate up after ``install``. Its commands run in an application context.
@@ -33,21 +36,18 @@ def _create_missing_tables(metadata: Any, connection: object, **_: object) -> No
     if not isinstance(connection, Connection) or connection.dialect.name not in DATABASES:
         return
     for name in sorted(metadata.info[_SCHEMAS]):
-        run(schema.create_if_missing(open_store(f"{connection.dialect.name}://", name)), _SchemaExecutor(connection))
+        run(schema.create_if_missing(open_store(f"{connection.dialect.name}://", name)), SqlalchemySchemaExecutor(connection))
 
 
-class _SchemaExecutor(SqlalchemyExecutor):
-    """Executes the statements that create the tables, in one transaction."""
-
-    def execute(self, statement: Sql, /) -> SqlResult:
-        connection = self._connection
-        if statement.rows:
-            return super().execute(statement)
-        driver: Any = connection.connection.driver_connection
-        if connection.dialect.name == "sqlite" and not driver.in_transaction:  # sqlite3 begins no transaction for CREATE
-            connection.exec_driver_sql("begin immediate")
-        connection.exec_driver_sql(statement.text, execution_options={"no_parameters": True})
-        return SqlResult([], -1)
+def _empty_tables(metadata: Any, connection: object, **_: object) -> None:
+    """Deletes all messages once the last of the application's tables is dropped, so that none reaches the next test."""
+    if not isinstance(connection, Connection) or connection.dialect.name not in DATABASES or not metadata.tables:
+        return
+    inspector = inspect(connection)
+    if not any(inspector.has_table(table.name, table.schema) for table in metadata.tables.values()):
+        for name in sorted(metadata.info[_SCHEMAS]):
+            admin = open_store(f"{connection.dialect.name}://", name).admin
+            run(schema.delete_messages(admin), SqlalchemyExecutor(connection))
 
 
 def _hide_tables_from_autogenerate(app: Flask, **_: object) -> None:

@@ -10,13 +10,15 @@ session is flushed.
 from __future__ import annotations
 
 import asyncio
-import re
 import sys
 import threading
 import warnings
 import weakref
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
+from contextvars import ContextVar
+from functools import wraps
+from importlib.util import find_spec
 from traceback import walk_stack
 from typing import Any, TypeAlias
 
@@ -27,23 +29,13 @@ from sqlalchemy.util import greenlet_spawn
 from bothends.base.contexts import RUNNING
 from bothends.base.system.thread_inheritance import get_inherited
 from bothends.integrations.calling_line import SourceLine, find_calling_line, package_of
-from bothends.integrations.django_writes import is_write
 from bothends.stores.guard import Guard
+from bothends.stores.sqlalchemy_statements import has_written, is_in_transaction
 
 _Owner: TypeAlias = "asyncio.Task[Any] | Future[Any] | threading.Thread"
 
-_TEMPORARY_KEY = "bothends.temporary_tables"
-_TEMPORARY_SCHEMAS = ("temp", "pg_temp")
-_TARGET = re.compile(
-    r"(?:\s|--[^\n]*\n|/\*(?>.*?\*/))*+"
-    r"(?:(?P<creates_temporary>create\s+(?:(?:global|local|or\s+replace)\s+)?temp(?:orary)?\s+(?:table|view))"
-    r"|(?:insert|replace|merge)\s+(?:or\s+\w+\s+)?into|update(?:\s+or\s+\w+)?|delete\s+from|truncate(?:\s+table)?"
-    r"|(?:create|alter|drop)\s+(?:table|view)|create\s+(?:unique\s+)?index\b[^(]{0,200}?\son)"
-    r"\s+(?:if\s+(?:not\s+)?exists\s+)?(?:\"?(?P<schema>\w+)\"?\.)?\"?(?P<table>\w+)",
-    re.I | re.S,
-)
-_TRANSACTIONAL_DIALECTS = ("postgresql", "mysql", "mariadb", "mssql", "oracle")
-_IDLE = 0  # libpq's status for "no transaction"
+_ASYNC_EXCEPTION: ContextVar[BaseException | None] = ContextVar("bothends_async_exception", default=None)
+"""The exception that is ending an ``async with`` block. SQLAlchemy closes in another task, where ``sys.exception`` is None."""
 
 
 class _OutsideWork:
@@ -56,7 +48,8 @@ class _OutsideWork:
 
     def is_ended_by_exception(self) -> bool:
         """Returns whether a new exception is propagating. A handler that catches it knows that nothing was committed."""
-        return (exception := sys.exception()) is not None and exception is not self._exception
+        exception = _ASYNC_EXCEPTION.get() or sys.exception()
+        return not (exception is None or exception is self._exception or isinstance(exception, GeneratorExit))
 
     def may_still_commit(self) -> bool:
         """Returns whether the work belongs to another thread or task that has not ended."""
@@ -95,8 +88,8 @@ class _SessionChanges(_OutsideWork):
         self.is_closed = False
 
     def find_unsaved(self) -> InstanceState[Any] | None:
-        """Returns an object whose change was not saved, not even by another session that it was added to later."""
-        return next(self._unsaved(), None)
+        """Returns an object whose change was not saved, and that was not added to or merged into another session."""
+        return next((state for state in self._unsaved() if state not in self.writes.merged), None)
 
     def _unsaved(self) -> Iterator[InstanceState[Any]]:
         yield from (state for state in self._new if state.key is None)
@@ -112,6 +105,8 @@ class OutsideWrites:
     def __init__(self) -> None:
         self.sessions: dict[_SessionChanges, None] = {}
         self.connections: dict[Connection, _ConnectionWrite] = {}
+        self.merged: weakref.WeakSet[InstanceState[Any]] = weakref.WeakSet()
+        """The objects whose changes ``Session.merge`` has copied to another session."""
         self.dropped: SourceLine | None = None
         """Where the handler wrote on a connection that it has closed without a commit."""
 
@@ -219,10 +214,9 @@ def _note_statement(connection: Connection, cursor: Any, sql: str, *_: object) -
     if (session := _session_of(connection)) is not None:
         _note_session(session)
     writes = _get_or_create_writes(run)
-    has_written = is_write(sql) and not _is_on_temporary_table(connection, sql) and not _has_changed_no_row(connection, cursor)
-    if has_written and connection not in writes.connections:
+    if has_written(connection, cursor, sql) and connection not in writes.connections:
         writes.connections[connection] = _ConnectionWrite(connection)
-    if connection in writes.connections and not _is_in_transaction(connection):  # autocommit, or COMMIT as a statement
+    if connection in writes.connections and not is_in_transaction(connection):  # autocommit, or COMMIT as a statement
         _report_commit(writes.connections.pop(connection).line)
 
 
@@ -233,34 +227,6 @@ def _is_workers(bind: Engine | Connection) -> bool:
     return isinstance(driver, Guard) or (
         bind.dialect.driver == "aiosqlite" and isinstance(getattr(driver, "_conn", None), Guard)
     )
-
-
-def _is_on_temporary_table(connection: Connection, sql: str) -> bool:
-    if (target := _TARGET.match(sql)) is None:
-        return False
-    if target["schema"] is not None:
-        return target["schema"].lower() in _TEMPORARY_SCHEMAS
-    if target["creates_temporary"]:
-        connection.info.setdefault(_TEMPORARY_KEY, set()).add(target["table"].lower())
-    return target["table"].lower() in connection.info.get(_TEMPORARY_KEY, ())
-
-
-def _has_changed_no_row(connection: Connection, cursor: Any) -> bool:
-    # With RETURNING, SQLite counts the rows only when they have been fetched.
-    return getattr(cursor, "rowcount", -1) == 0 and (connection.dialect.name != "sqlite" or cursor.description is None)
-
-
-def _is_in_transaction(connection: Connection) -> bool:
-    """Asks the driver if possible, because SQLAlchemy reports a transaction even if each statement is committed by itself."""
-    driver: Any = connection.connection.driver_connection
-    match connection.dialect.driver:
-        case "psycopg" | "psycopg2":
-            return bool(driver.info.transaction_status != _IDLE)
-        case "asyncpg":
-            return bool(driver.is_in_transaction())
-        case "pysqlite" | "aiosqlite":
-            return bool(driver.in_transaction)
-    return connection.dialect.name in _TRANSACTIONAL_DIALECTS and not connection._is_autocommit_isolation()
 
 
 def _note_commit(connection: Connection) -> None:
@@ -293,7 +259,7 @@ def _note_rollback(connection: Connection) -> None:
         return
     if _is_explicit_rollback() or write.is_ended_by_exception():
         return
-    if connection.invalidated or _is_in_transaction(connection):
+    if connection.invalidated or is_in_transaction(connection):
         writes.dropped = writes.dropped or write.line
     else:  # the handler has called the driver's own ``commit``
         _report_commit(write.line)
@@ -315,6 +281,33 @@ def _is_explicit_rollback() -> bool:
     return False
 
 
+# SQLAlchemy has no events for the following, so its methods are wrapped.
+
+
+def _wrap_merge(original: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(original)
+    def merge(session: Session, state: InstanceState[Any], *arguments: Any, **options: Any) -> Any:
+        if (writes := _get_writes()) is not None and state.session is not session:
+            writes.merged.add(state)
+        return original(session, state, *arguments, **options)
+
+    return merge
+
+
+def _wrap_async_exit(original: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(original)
+    async def exit(block: object, kind: object, exception: BaseException | None, traceback: object) -> Any:
+        if exception is None or isinstance(exception, GeneratorExit):
+            return await original(block, kind, exception, traceback)
+        token = _ASYNC_EXCEPTION.set(exception)
+        try:
+            return await original(block, kind, exception, traceback)
+        finally:
+            _ASYNC_EXCEPTION.reset(token)
+
+    return exit
+
+
 def register_listeners() -> None:
     """Watches all sessions and connections from now on. Must be called only once."""
     event.listen(Session, "after_transaction_create", _note_session)
@@ -327,3 +320,9 @@ def register_listeners() -> None:
     event.listen(Engine, "rollback", _note_rollback)
     event.listen(Engine, "rollback_twophase", lambda connection, *_: _note_rollback(connection))
     event.listen(Engine, "rollback_savepoint", _note_savepoint_rollback)
+    Session._merge = _wrap_merge(Session._merge)  # type: ignore[method-assign]
+    if find_spec("greenlet") is not None:
+        from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession
+
+        for block in (AsyncConnection, AsyncSession):
+            block.__aexit__ = _wrap_async_exit(block.__aexit__)  # type: ignore[method-assign]

@@ -383,6 +383,8 @@ class Service:
         self.session_factory = session_factory
         self.orm: Callable[[Consumer], object] | None = None
         """Makes the ``OrmAdapter`` for one connection of a consumer. ``bothends.django`` sets it."""
+        self.check_database: Callable[[str, str], None] | None = None
+        """Raises ConfigError if a database URL, given with its origin, is not the application's. ``bothends.flask`` sets it."""
         self.second_broker: SecondBroker | None = None
         """Where relays publish the calls of Celery tasks. ``bothends.celery.install`` sets it."""
         self.include = names_of(include)

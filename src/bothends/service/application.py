@@ -196,6 +196,9 @@ def observed(*services: Service) -> LoadedApplication:
 def _apply_settings(app: LoadedApplication) -> LoadedApplication:
     """Gives each service the settings of this process, command-line flags included, for handlers that add events or ask."""
     for service in app.services:
+        settings = app.settings[service.name]
+        if service.check_database is not None and settings.database_url is not None:
+            service.check_database(settings.database_url, settings.origins["database_url"])
         service.redactor = app.redactor
         service.outbox.tell(cast("Source", app.settings[service.name].relay_source), app.settings[service.name].broker_url)
         if isinstance(service.caller, DbRequestReplyClient):  # else a test has replaced it

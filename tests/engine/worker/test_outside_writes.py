@@ -55,8 +55,27 @@ def write_and_catch(session):
 
 
 def use_temporary_table(session):
-    for sql in ("create temp table Scratch (n int)", 'insert into "scratch" values (1)', "drop table scratch"):
+    fill = 'with n as (select 1) insert into "scratch" select * from n'
+    for sql in ("create temp table Scratch (n int)", "insert into scratch values (1)", fill, "drop table scratch"):
         session.execute(text(sql))
+
+
+def write_in_generator(session):
+    def get_db():
+        with session:
+            yield session
+
+    for db in get_db():
+        db.execute(ADD)
+        break
+
+
+def merge_and_commit_elsewhere(session):
+    (row := session.get(Stock, "old")).amount = 2
+    with Session(session.bind) as other:
+        other.merge(row).amount = 1
+        other.commit()
+    session.close()
 
 
 def begin_on_driver(session):
@@ -71,6 +90,11 @@ LOST = {
     "flush": lambda session: (session.add(Stock(sku="new", amount=1)), session.flush()),
     "attribute": lambda session: setattr(session.get(Stock, "old"), "amount", 2),
     "delete": lambda session: session.delete(session.get(Stock, "old")),
+    "generator": write_in_generator,
+    "long statement": lambda session: (
+        begin_on_driver(session),
+        session.execute(text(f"with n as (select length('{'x' * 3000}') as n) insert into stock select 'new', n from n")),
+    ),
     "after a commit": lambda session: (session.commit(), session.execute(ADD)),
     "released savepoint": lambda session: (begin_on_driver(session), in_savepoint(session, "commit")),
     "before a savepoint": lambda session: (session.execute(update(Stock).values(amount=2)), in_savepoint(session, "rollback")),
@@ -82,6 +106,8 @@ HARMLESS = {
     "expunge": lambda session: (session.add(row := Stock(sku="new", amount=1)), session.expunge(row)),
     "caught exception": write_and_catch,
     "no matching row": lambda session: session.execute(update(Stock).filter_by(sku="none").values(amount=2)),
+    "merge": merge_and_commit_elsewhere,
+    "text in a literal": lambda session: session.execute(text("select '; delete from stock'")),
     "temporary table": use_temporary_table,
     "autocommit": lambda session: session.connection(execution_options={"isolation_level": "AUTOCOMMIT"}).execute(
         update(Stock).values(amount=1)
@@ -116,6 +142,35 @@ def test_an_added_row_that_is_never_committed_fails_the_attempt(desk, engine):
             session.add(Stock(sku="new", amount=1))
 
     assert desk.declare(handler).deliver(desk.record("1", "a")) == ["parked"]
+
+
+@pytest.mark.needs("postgresql")
+@pytest.mark.parametrize("store", ["postgresql"], indirect=True)
+def test_procedures_and_several_statements_in_one_call(desk, engine):
+    with engine.begin() as connection:
+        connection.execute(text("create or replace procedure look() language sql as 'select 1'"))
+        connection.execute(text("create or replace procedure change() language sql as 'update stock set amount = 2'"))
+
+    def handler(placed):
+        with engine.connect() as connection:
+            connection.execute(text(placed.order))
+
+    desk.declare(handler, retry=Retry(attempts=1))
+    expected = {"call look()": "processed", "call change()": "dead", "set local work_mem = 64; delete from stock": "dead"}
+    assert {sql: desk.deliver(desk.record(sql, sql))[0] for sql in expected} == expected
+
+
+def test_a_failed_attempts_write_is_not_committed_by_the_retry(desk, engine):
+    with Session(engine) as session:
+
+        def handler(placed, ctx):
+            session.execute(update(Stock).values(amount=Stock.amount + 1))
+            if ctx.attempt == 1:
+                raise ValueError
+            session.commit()
+
+        assert desk.declare(handler).deliver(desk.record("1", "a")) == ["parked"]
+        assert (desk.retry_keys(), session.get(Stock, "old").amount) == ([("1", "processed")], 2)
 
 
 def test_a_change_is_found_in_a_session_whose_transaction_is_older_than_the_run(desk, engine):
@@ -189,13 +244,19 @@ async def test_a_coroutines_lost_writes_fail_the_attempt(desk, engine):
                     await left_open.execute(ADD)
                 elif placed.order == "thread":
                     await asyncio.to_thread(in_thread.execute, ADD)
+                elif placed.order == "caught":
+                    for opened in (AsyncSession(async_engine), async_engine.connect()):
+                        with suppress(ValueError):
+                            async with opened:
+                                await opened.execute(ADD)
+                                raise ValueError
                 else:
                     async with AsyncSession(async_engine) as session:
                         await session.run_sync((LOST | HARMLESS)[placed.order])
 
             desk.declare(handler, retry=Retry(attempts=1))
             expected = dict.fromkeys(["left open", "thread", "statement", "add", "attribute"], "dead")
-            expected |= dict.fromkeys(["read", "rollback", "commit"], "processed")
+            expected |= dict.fromkeys(["read", "rollback", "commit", "caught"], "processed")
             assert {name: (await deliver_async(desk, desk.record(name, name)))[0] for name in expected} == expected
             assert (left_open.in_transaction(), in_thread.in_transaction()) == (False, False)
 

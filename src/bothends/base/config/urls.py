@@ -221,6 +221,13 @@ def mask(url: str) -> str:
     return f"{url.partition('://')[0].lower()}://{shown}{hosts}{path}{query}"
 
 
+def identify_database(url: str) -> tuple[str, str]:
+    """Returns what all URLs of one database have in common, whichever host, user and options they name."""
+    if url.startswith("sqlite"):
+        return "sqlite", os.path.realpath(url.partition(":///")[2].partition("?")[0])
+    return "server", unquote(parts_of(url)[2])
+
+
 def mask_and_locate(url: str) -> str:
     """Returns a masked database URL, followed by the file's full path if the URL has a relative one."""
     scheme, _, rest = url.partition(":///")

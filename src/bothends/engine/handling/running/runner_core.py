@@ -88,7 +88,7 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
         self._begin_statement = Sql("")
         """The statement that began the transaction."""
         self._wrapped_handlers: dict[int, Callable[[Any, Any], Any]] = {}
-        listen()
+        self._watches_sqlalchemy = listen()
         config.prepare_thread()
         watch_dropped()
 
@@ -139,12 +139,14 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
         run = orm.around(partial(call, event, ctx), ctx)
         # If these counts are unchanged after a failure, the handler has not touched the transaction.
         used_before = guard.statement_count, len(guard.emitted)
+        if not self._watches_sqlalchemy and "sqlalchemy" in sys.modules:  # a handler has imported it
+            self._watches_sqlalchemy = listen()
         RUNNING.set(scope)
         ASKING.set(scope.requests)
         try:
             error: BaseException | None = yield partial(self._run_user_code, run, orm, deliveries)
-            if scope.outside_writes is not None and error is None:
-                error = yield from self._fail_if_write_is_lost(scope, scope.outside_writes, deliveries)
+            if scope.outside_writes is not None:
+                error = yield from self._end_outside_writes(scope, scope.outside_writes, deliveries, error)
         finally:
             RUNNING.set(None)
             ASKING.set(None)
@@ -176,12 +178,12 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
         result.waited_s = self.waited_s - waited_s
         return result
 
-    def _fail_if_write_is_lost(
-        self, scope: HandlerScope, writes: OutsideWrites, deliveries: Sequence[Delivery]
+    def _end_outside_writes(
+        self, scope: HandlerScope, writes: OutsideWrites, deliveries: Sequence[Delivery], raised: BaseException | None
     ) -> Calls[BaseException | None]:
-        """Returns an error if the handler has left a write uncommitted on another session, and rolls that write back."""
+        """Rolls back what the handler has left uncommitted on another session, which fails the run. Returns the run's error."""
         if (write := writes.describe_uncommitted()) is None:
-            return None
+            return raised
         text = (
             f"the handler has not committed {write}, which is outside the worker's transaction and would be lost: write with "
             "ctx.session (for Flask's db.session, call bothends.flask.install), or commit or roll back that session yourself"
@@ -190,7 +192,7 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
         error = Permanent(text) if isinstance(scope, EffectsHandlerScope) else ConfigError(text)
         roll_back = writes.roll_back_async if self.is_async else writes.roll_back
         failure = yield partial(self._run_user_code, roll_back, OrmAdapter(), deliveries)
-        return error if failure is None else with_cause(error, failure)
+        return raised if raised is not None else with_cause(error, failure)
 
     def _finish_effects_run(self, scope: EffectsHandlerScope, error: BaseException | None) -> Calls[HandlerResult]:
         if self.attached is not None:

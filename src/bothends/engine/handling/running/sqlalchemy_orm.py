@@ -138,10 +138,11 @@ def _call_commit_hook(session: Session) -> None:
         on_commit(session)
 
 
-def listen() -> None:
-    """Watches the sessions of handlers from now on, if the application uses SQLAlchemy."""
-    if "sqlalchemy" in sys.modules:
+def listen() -> bool:
+    """Watches the sessions of handlers from now on, if the application has imported SQLAlchemy. Returns whether it has."""
+    if is_imported := "sqlalchemy" in sys.modules:
         _register_listeners()
+    return is_imported
 
 
 @cache
