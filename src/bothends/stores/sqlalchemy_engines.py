@@ -1,4 +1,4 @@
-"""Uses an application's SQLAlchemy engine as the service's database: reads its URL, and creates the tables on its connection."""
+"""Uses an application's SQLAlchemy engine as the service's database: reads its URL, and creates the tables through it."""
 
 from typing import Any
 from urllib.parse import quote, urlencode
