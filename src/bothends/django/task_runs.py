@@ -27,7 +27,7 @@ from bothends.django.conf import configured
 from bothends.django.orm import ORM, after_transaction, refuse_broken
 from bothends.django.task_calls import TaskCall, TaskCallExtras, extras_of
 from bothends.django.task_interface import Task, TaskContext, TaskError, TaskResult, TaskResultStatus, normalize_json, signals
-from bothends.django.task_loop import call_on_task_loop
+from bothends.django.task_loop import AsyncTaskCall
 from bothends.django.task_options import TaskOptions
 from bothends.django.task_results import errors_of, in_order, now_text, ready, worker_id
 from bothends.engine.handling.running.handler_scope import HandlerScope
@@ -127,12 +127,16 @@ class TaskRun:
     def _make_synchronous(self, function: Callable[..., Any]) -> Callable[..., Any]:
         """Returns a plain function that awaits an ``async def`` task, and cancels it shortly after its timeout. A test harness
         uses a new event loop for each call, so that nothing keeps running after the test."""
+        limit_s = self._options.timeout_s + _CANCEL_AFTER_S
+        if self._orm.in_worker:
+            runner = self._scope.runner
+            return partial(AsyncTaskCall(runner.config.consumer.name, limit_s, runner.permit.extend_timeout).run, function)
 
         async def call(*args: Any, **kwargs: Any) -> Any:
-            async with asyncio.timeout(self._options.timeout_s + _CANCEL_AFTER_S):
+            async with asyncio.timeout(limit_s):
                 return await function(*args, **kwargs)
 
-        return partial(call_on_task_loop, call) if self._orm.in_worker else async_to_sync(call)
+        return async_to_sync(call)
 
     def _fail(self, running: TaskResult[Any], error: BaseException) -> None:
         """Records a failed attempt, and sends ``task_finished`` after the rollback, so that what a receiver writes is kept."""

@@ -6,6 +6,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 
 import pytest
+from asgiref.sync import sync_to_async
 
 from bothends import Retry, event
 from bothends.base.system.executors import route_default_executor
@@ -60,7 +61,9 @@ def test_coroutines_that_a_plain_handler_returns_keep_their_event_loop(process):
     client = {}
 
     async def call():
-        await client.setdefault("loop", asyncio.get_running_loop()).run_in_executor(None, int)
+        answer = client.setdefault("loop", asyncio.get_running_loop()).create_future()
+        asyncio.get_running_loop().call_soon(answer.set_result, None)
+        await answer
 
     first, second = (process.consumer(lambda event: call(), concurrency=1, retry=Retry(attempts=1)) for _ in range(2))
     for number in range(2):
@@ -68,3 +71,14 @@ def test_coroutines_that_a_plain_handler_returns_keep_their_event_loop(process):
     assert first.rows("error", "dead_letters") == []
     deliver(process, second, 0)
     assert "declare the handler with async def" in second.rows("error", "dead_letters")[0][0]
+
+
+def test_coroutine_handlers_of_two_consumers_use_different_threads_for_sync_to_async(process):
+    threads = []
+
+    async def handler(event):
+        threads.append(await sync_to_async(threading.current_thread)())
+
+    for desk in [process.consumer(handler) for _ in range(2)]:
+        deliver(process, desk, 0)
+    assert len(set(threads)) == 2

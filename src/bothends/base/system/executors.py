@@ -1,4 +1,4 @@
-"""Keeps the threads of ``asyncio.to_thread`` apart when several consumers share an event loop.
+"""Keeps the threads of ``asyncio.to_thread`` and ``sync_to_async`` apart when several consumers share an event loop.
 
 An event loop has one default executor, whose threads would carry thread-local state from one consumer to another.
 """
@@ -6,6 +6,7 @@ An event loop has one default executor, whose threads would carry thread-local s
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, TypeVar
 
@@ -30,3 +31,24 @@ class _RoutingExecutor(ThreadPoolExecutor):
 def route_default_executor(loop: asyncio.AbstractEventLoop) -> None:
     """Makes the loop's default executor follow ``EXECUTOR``. Use it only for a loop that bothends has created."""
     loop.set_default_executor(_RoutingExecutor(thread_name_prefix="asyncio"))
+
+
+class SyncToAsyncThread:
+    """Replaces the thread that asgiref's ``sync_to_async`` shares within a process. It does nothing without asgiref."""
+
+    def __init__(self) -> None:
+        self._executor = ThreadPoolExecutor(1, thread_name_prefix="asyncio")
+        self._select: Callable[[], object] = lambda: None
+        with suppress(ImportError):
+            from asgiref.sync import SyncToAsync, ThreadSensitiveContext
+
+            context = ThreadSensitiveContext()
+            SyncToAsync.context_to_thread_executor[context] = self._executor
+            self._select = lambda: SyncToAsync.thread_sensitive_context.set(context)
+
+    def select(self) -> None:
+        """Makes the current asyncio task, and the tasks that it starts, use this thread."""
+        self._select()
+
+    def close(self) -> None:
+        self._executor.shutdown(wait=False)

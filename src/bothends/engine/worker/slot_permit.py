@@ -151,6 +151,11 @@ class WorkerFencingCheck(RunAndCommitFencingCheck):
     def left_s(self) -> float:
         return deadline.left_s(self.work)
 
+    def extend_timeout(self, seconds: float) -> None:
+        with self._lock:
+            self.work.deadline_s += seconds
+        deadline.postpone(self.work, seconds)
+
     def may_commit(self) -> bool:
         return self.refusal() is None
 

@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import cast
 
-from bothends.base.system.executors import EXECUTOR
+from bothends.base.system.executors import EXECUTOR, SyncToAsyncThread
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
 from bothends.engine.handling.transactions.commands import Commands, Released
 from bothends.engine.worker.connection_borrower import call_on_loop
@@ -43,6 +43,7 @@ class AsyncHandlerTaskRunner:
         self._threads = threads
         self._executor = ThreadPoolExecutor(thread_name_prefix="asyncio")
         """Runs what this consumer's handlers pass to ``asyncio.to_thread``. It starts its threads on demand."""
+        self._sync_to_async_thread = SyncToAsyncThread()
         self._finish = finish
         self._fail = fail
         self._queue: deque[tuple[HandlerSlot, Waits[None]]] = deque()
@@ -65,6 +66,7 @@ class AsyncHandlerTaskRunner:
 
     def close(self) -> None:
         self._executor.shutdown(wait=False)
+        self._sync_to_async_thread.close()
 
     def _submit_first(self) -> None:
         slot, steps = self._queue[0]
@@ -95,6 +97,7 @@ class AsyncHandlerTaskRunner:
     async def _run(self, slot: HandlerSlot, steps: Waits[None], wanted: SlotRequest | None) -> None:
         runner = cast(AsyncHandlerRunner, slot.runner)
         EXECUTOR.set(self._executor)
+        self._sync_to_async_thread.select()
         try:
             while wanted is not None and not isinstance(wanted, ReleaseConnectionAndSleep):
                 wanted = await _execute(runner, steps, wanted)

@@ -7,20 +7,17 @@ hides one. The coroutine is then awaited within the middleware.
 from __future__ import annotations
 
 import inspect
-import re
 from collections.abc import Callable
 from contextvars import copy_context
 from typing import TYPE_CHECKING, Any
 
 from bothends.base.system.interrupts import receive_interrupt
-from bothends.base.system.thread_loop import thread_event_loop
+from bothends.base.system.thread_loop import explain_other_loop, thread_event_loop
 from bothends.errors import ConfigError
 from bothends.service import Handler, gives_coroutines, name_of
 
 if TYPE_CHECKING:
     from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
-
-_OTHER_LOOP = re.compile("Event loop is closed|a different (event )?loop")
 
 
 def check_middleware(config: ConsumerRuntime) -> None:
@@ -67,11 +64,11 @@ def _await_on_this_thread(result: Any) -> Any:
         with thread_event_loop() as runner:
             return runner.run(_await_result(result), context=copy_context())
     except RuntimeError as error:
-        if _OTHER_LOOP.search(str(error)):
-            raise RuntimeError(
-                f"{error}: a synchronous handler has returned a coroutine, which runs on the event loop of the handler's "
-                "thread; to share a client between threads, declare the handler with async def"
-            ) from error
+        explain_other_loop(
+            error,
+            "a synchronous handler has returned a coroutine, which runs on the event loop of the handler's "
+            "thread; to share a client between threads, declare the handler with async def",
+        )
         raise
 
 

@@ -79,6 +79,9 @@ class RunAndCommitFencingCheck:
         """Returns the extra seconds that user code is granted after its deadline, because another handler has blocked it."""
         return 0.0
 
+    def extend_timeout(self, seconds: float) -> None:
+        """Postpones the deadline of the synchronous user code that is running. Any thread may call this."""
+
     def may_commit(self) -> bool:
         """Returns False if the work item must be given back instead of being committed, for example after the stop timeout."""
         return True
