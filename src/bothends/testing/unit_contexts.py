@@ -18,7 +18,7 @@ from typing import Any, Literal, overload
 from typing_extensions import TypeVar
 
 from bothends.base.codecs.outbox_rows import outbox_row, reply_row
-from bothends.base.codecs.stored_values import decode_stored, encode_call_result, with_mark
+from bothends.base.codecs.stored_values import decode_stored, encode_call_result, stored_type, with_mark
 from bothends.base.contexts import (
     AsyncBatchContext,
     AsyncContext,
@@ -194,7 +194,7 @@ class _HandlerContextRecorder:
         if_unknown: Literal["hold", "repeat"] | Callable[[str], Any],
         repeat_within: timedelta | None,
     ) -> Any:
-        planned = self._plan(name)
+        planned = self._plan(name, result)
         idempotency_key = self._key(name, key)
         if planned is not _NOTHING:
             return self._outcome(name, planned, result)
@@ -207,13 +207,14 @@ class _HandlerContextRecorder:
 
     # Shared with the asynchronous recorder.
 
-    def _plan(self, name: str) -> Any:
+    def _plan(self, name: str, result: Any) -> Any:
         """Returns the result that the test planned for this effect, or ``_NOTHING``."""
         self._before_begin("once()")
         if not 0 < len(name) <= NAME_MAX:
             raise EffectNotAllowed(f"an effect's name must have 1 to {NAME_MAX} characters, not {len(name)}")
         if name in self.effects:
             raise EffectNotAllowed(f"ctx.once({name!r}) twice in one attempt: each effect needs its own name")
+        stored_type(result)  # refuses an unfit type before the call is made
         assert self._planned is not None
         return self._planned.get(name, _NOTHING)
 
@@ -292,7 +293,7 @@ class _AsyncContextRecorder(_HandlerContextRecorder):
         if_unknown: Literal["hold", "repeat"] | Callable[[str], Any],
         repeat_within: timedelta | None,
     ) -> Any:
-        planned = self._plan(name)
+        planned = self._plan(name, result)
         idempotency_key = self._key(name, key)
         if planned is not _NOTHING:
             return self._outcome(name, planned, result)

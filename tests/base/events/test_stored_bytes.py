@@ -13,6 +13,7 @@ from bothends import Message, Service, Transient, command, downcast, event
 from bothends.base.codecs.casts import event_of
 from bothends.base.codecs.outbox_rows import outbox_row
 from bothends.base.events import describe
+from bothends.errors import ConfigError, InvalidEvent
 from bothends.testing import Harness, context
 from bothends.testing.relay_driver import records_of
 from tests.base.events.test_wire_values import declared
@@ -76,6 +77,57 @@ def test_the_result_of_a_call(database: Any, writer: Any, reader: Any, token: by
 
 def test_a_unit_test_accepts_binary_bytes_from_a_call() -> None:
     assert context(effects={"token": Model(token=b"\xff")}).once("token", lambda key: None, result=Model).token == b"\xff"
+
+
+class Tree(pydantic.BaseModel):
+    token: str | bytes
+    kids: list["Tree"] = []
+    raw: dict[str, Any] = {}
+
+
+class Login(pydantic.BaseModel):
+    token: bytes
+    password: pydantic.SecretStr | None = None
+    note: str = pydantic.Field("", exclude=True)
+
+
+@dataclass
+class Holder:
+    tree: Tree
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (Tree, Tree(token=b"\xff", kids=[Tree(token="text"), Tree(token=TOKEN)], raw={"a": b"\xff"})),
+        (dict, {"a": [b"\xff"]}),
+        (Tree | None, Tree(token="text")),
+        (list[Tree], [Tree(token=b"\xff")]),
+        (Holder, Holder(Tree(token=b"\xff"))),
+    ],
+    ids=["model", "dict", "optional", "list", "dataclass"],
+)
+def test_a_result_comes_back_as_it_was(kind: Any, value: Any) -> None:
+    assert context(effects={}).once("token", lambda key: value, result=kind) == value
+
+
+@pytest.mark.parametrize(
+    ("value", "said"),
+    [
+        ({"token": b"\xff"}, "expected Login, got dict"),
+        (Login(token=b"\xff", password=pydantic.SecretStr("x")), "Login.password"),
+        (Login(token=b"\xff", note="lost"), "Login.note"),
+    ],
+    ids=["dict", "secret", "excluded"],
+)
+def test_a_result_that_would_change_is_refused_with_the_cause(value: Any, said: str) -> None:
+    with pytest.raises(InvalidEvent, match=said):
+        context(effects={}).once("token", lambda key: value, result=Login)
+
+
+def test_a_unit_test_refuses_an_unfit_type_before_the_call() -> None:
+    with pytest.raises(ConfigError):
+        context(effects={}).once("token", lambda key: pytest.fail("called"), result=sqlite3.Connection)
 
 
 @both_ways

@@ -53,17 +53,7 @@ class ParsedBody(NamedTuple):
 def mark_of(cls: Any) -> bytes | None:
     """Returns the value of the header ``bothends-bytes``, which says how ``cls`` encodes its bytes fields, or None if no header
     is needed."""
-    return _mark(_bytes_fields(cls))
-
-
-def base64_mark_of(cls: Any) -> bytes | None:
-    """Returns the mark for a model that was written with all its bytes as base64. None if it has no bytes that it reads as
-    text."""
     places = _bytes_fields(cls)
-    return _mark(dict.fromkeys(places, "base64url")) if "text" in places.values() else None
-
-
-def _mark(places: dict[_Path, str]) -> bytes | None:
     mark = msgspec.json.encode({_pointer(path): form for path, form in places.items()})
     return mark if places and len(mark) <= _HEADER_MAX else None
 

@@ -14,7 +14,7 @@ from functools import cached_property
 from typing import Any
 
 import msgspec
-from pydantic import BaseModel, ValidationError
+from pydantic import BaseModel, RootModel, ValidationError
 from pydantic_core import PydanticSerializationError
 
 from bothends.base.codecs.checks import as_base
@@ -126,6 +126,22 @@ def _exact_numbers(body: bytes, form: Callable[[str], object] = str) -> Any:
     except (msgspec.DecodeError, UnicodeError, RecursionError, ArithmeticError):
         return None  # The ordinary decoder will report what is wrong.
     return value if rounded else None
+
+
+def root_model_for(kind: Any) -> Any:
+    """Returns ``RootModel[kind]``, or None if ``kind`` holds no model or JSON cannot carry it."""
+    try:
+        root = RootModel[kind]
+        root.model_json_schema()
+    except Exception:  # the caller reports why the type is unfit
+        return None
+    has_model = _mentions(root.__pydantic_core_schema__, lambda part: part.get("type") == "model" and part["cls"] is not root)
+    return root if has_model else None
+
+
+def find_change(value: BaseModel, back: BaseModel) -> str | None:
+    """Returns the path of the first value that differs in ``back``, the decoded copy of ``value``, or None."""
+    return _difference(value, back, "", True)
 
 
 def has_plain_bytes(cls: Any) -> bool:

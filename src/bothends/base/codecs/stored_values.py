@@ -5,21 +5,30 @@ space: a space for each 0 bit, and a tab for each 1 bit. Every JSON parser skips
 and whatever replaces or erases the value does the same to its mark. This form is stored, so it must not change.
 """
 
+import base64
+import json
 import re
+import sys
 from contextlib import suppress
-from typing import Any
+from functools import lru_cache
+from typing import Any, SupportsBytes
 
-from bothends.base.codecs.binary import base64_mark_of, mark_of, marked, read
+import msgspec
+
+from bothends.base.codecs.binary import mark_of, marked, read
 from bothends.base.codecs.json import codec_for
 from bothends.base.events import is_pydantic
-from bothends.errors import InvalidEvent, Undecodable
+from bothends.core.error_texts import quote_error
+from bothends.errors import ConfigError, InvalidEvent, Undecodable
 from bothends.message import Headers
 
 _TO_SPACE, _TO_BITS = bytes.maketrans(b"01", b" \t"), bytes.maketrans(b" \t", b"01")
 _MARK_LINE = re.compile(rb" \t\t\t\t \t\t(?:[ \t]{8})+")
 """Whole bytes, of which the first is ``{``."""
-_BINARY = b"binary:"
-"""Precedes a model whose text bytes are written as base64. Releases up to 0.4.0 must refuse it, since they would misread it."""
+_TAGGED, _TAG = b"tagged:", "$bytes"
+"""Precedes JSON in which all bytes are written as ``{"$bytes": BASE64}``. Releases up to 0.4.0 must refuse it, since they would
+misread it."""
+_ADVICE = "change result= or the value that the function returns"
 
 
 def with_mark(body: bytes, mark: bytes | None) -> bytes:
@@ -37,25 +46,85 @@ def split_mark(stored: bytes) -> tuple[bytes, Headers]:
     return stored, ()
 
 
+@lru_cache(maxsize=4096)
+def stored_type(kind: Any) -> Any:
+    """Returns the type whose codec stores values of ``kind``: ``kind`` itself, or a ``RootModel`` for a type that holds
+    pydantic models, such as ``list[Model]``. Raises ConfigError if no codec can store it."""
+    try:
+        codec_for(kind)
+    except ConfigError:
+        if "pydantic" in sys.modules:
+            from bothends.base.codecs.models import root_model_for
+
+            if (root := root_model_for(kind)) is not None:
+                return root
+        raise
+    return kind
+
+
 def decode_stored(stored: bytes, kind: Any) -> Any:
     """Decodes a stored value as ``kind``. Raises Undecodable."""
+    cls = stored_type(kind)
     body, headers = split_mark(stored)
-    return read(body.removeprefix(_BINARY), headers, kind) if headers else codec_for(kind).decode(body)
+    if body.startswith(_TAGGED) and not _is_raw(cls):
+        try:
+            values = json.loads(body.removeprefix(_TAGGED), object_hook=_untagged)
+        except (ValueError, TypeError) as error:
+            raise Undecodable(f"the stored value is damaged: {error}") from error
+        value = codec_for(cls).convert(values)
+    else:
+        value = read(body, headers, cls) if headers else codec_for(cls).decode(body)
+    return value if cls == kind else value.root
 
 
 def encode_call_result(value: Any, kind: Any) -> tuple[bytes, bytes | None]:
-    """Returns the body and the mark for the result of a call. Raises InvalidEvent if the value does not fit ``kind``.
+    """Returns the body and the mark for the result of a call. Raises InvalidEvent if the value would not come back as it was.
 
-    Unlike an event, the result may be a pydantic model with bytes that are not UTF-8, because the call cannot be taken back.
+    The call cannot be taken back, so a value that an event could not carry gets a second try in the tagged form.
     """
+    cls = stored_type(kind)
+    if cls != kind:
+        value = cls.model_construct(value)
+    if _is_raw(cls) and not isinstance(value, SupportsBytes | bytearray | memoryview):
+        raise InvalidEvent(f"expected bytes, got {type(value).__name__}; {_ADVICE}")
     try:
-        return codec_for(kind).encode(value), mark_of(kind)
-    except InvalidEvent:
-        if is_pydantic(kind) and isinstance(value, kind) and (mark := base64_mark_of(kind)) is not None:
-            from pydantic_core import to_json
+        return codec_for(cls).encode(value), mark_of(cls)
+    except Exception as error:  # a model's validators and serializers may raise anything
+        problem = str(error) if isinstance(error, InvalidEvent) else quote_error(error)
+        if is_pydantic(cls) and type(value) is not cls:
+            problem = f"expected {cls.__qualname__}, got {type(value).__name__}"
+        else:
+            with suppress(Exception):  # the first problem is then the one to report
+                if is_pydantic(cls):
+                    from pydantic_core import to_json
 
-            with suppress(ValueError, Undecodable):
-                body = to_json(value.model_dump(by_alias=True, round_trip=True, warnings=False), bytes_mode="base64")
-                if read(body, marked((), mark), kind).model_dump(warnings=False) == value.model_dump(warnings=False):
-                    return _BINARY + body, mark
-        raise
+                    from bothends.base.codecs.models import find_change
+
+                    body = _TAGGED + to_json(_tagged(value.model_dump(by_alias=True, round_trip=True, warnings=False)))
+                    if (place := find_change(value, decode_stored(body, cls))) is None:
+                        return body, None
+                    problem = f"{cls.__qualname__}{place}: the value would change when it is stored and read"
+                else:
+                    body = _TAGGED + msgspec.json.encode(_tagged(msgspec.to_builtins(value, builtin_types=[bytes])))
+                    back = decode_stored(body, cls)
+                    if back == value and repr(back) == repr(value):  # equal values may differ in type
+                        return body, None
+        raise InvalidEvent(f"{problem}; {_ADVICE}") from error
+
+
+@lru_cache(maxsize=4096)
+def _is_raw(cls: Any) -> bool:
+    """Whether values of ``cls`` are stored as they are, and so may begin with anything."""
+    return isinstance(cls, type) and issubclass(cls, bytes) and cls is not bytes
+
+
+def _tagged(value: Any) -> Any:
+    if isinstance(value, bytes):
+        return {_TAG: base64.b64encode(value).decode()}
+    if isinstance(value, dict):
+        return {name: _tagged(item) for name, item in value.items()}
+    return [_tagged(item) for item in value] if isinstance(value, list | tuple | set | frozenset) else value
+
+
+def _untagged(members: dict[str, Any]) -> Any:
+    return base64.b64decode(members[_TAG], validate=True) if members.keys() == {_TAG} else members

@@ -20,8 +20,7 @@ from typing import Any, Literal, NamedTuple
 
 from bothends.base.codecs import erased
 from bothends.base.codecs.call_outputs import CallOutputs, decode_outputs, encode_outputs
-from bothends.base.codecs.json import codec_for
-from bothends.base.codecs.stored_values import decode_stored, encode_call_result, with_mark
+from bothends.base.codecs.stored_values import decode_stored, encode_call_result, stored_type, with_mark
 from bothends.base.events import NotDone
 from bothends.core.consuming import OutcomeUnknown, is_not_sent
 from bothends.core.effect_states import OutsideCallNextAction, OutsideCallStatus, next_move, pause_s
@@ -152,7 +151,7 @@ class OnceCallExecutor:
         """
         self._check_name_and_key(name, key)
         _check_signature(name, call)
-        codec_for(result)  # type: ignore[arg-type]  # refuses an unfit type before the call is made
+        stored_type(result)  # type: ignore[arg-type]  # refuses an unfit type before the call is made
         attempt = _CallAttempt(
             ExternalCallPrimaryKey(self.consumer, self.source, self.message_id, name),
             key if key is not None else effect_key(self.consumer_name, self.source, self.message_id, name),
@@ -246,7 +245,10 @@ class OnceCallExecutor:
             is_too_late = ((row.decided_s or 0.0) if is_overridden else row.age_s) > attempt.repeat_within_s
             if is_too_late and row.is_open and not row.leased:
                 state = OutsideCallStatus.UNKNOWN
-            move = next_move(state, leased=row.leased, if_unknown="hold" if is_too_late else attempt.policy)
+            # A call that has returned is never repeated, but a lookup function may still supply a result that can be stored.
+            has_returned = state is OutsideCallStatus.UNKNOWN and (row.error or "").startswith(UNFIT)
+            must_hold = is_too_late or (has_returned and attempt.policy == "repeat")
+            move = next_move(state, leased=row.leased, if_unknown="hold" if must_hold else attempt.policy)
             if move is OutsideCallNextAction.RETURN:
                 result = _require_stored_result(row, effect.name)
                 add_again(decode_outputs(row.outputs))
@@ -261,6 +263,8 @@ class OnceCallExecutor:
                 is_looked_up = move is OutsideCallNextAction.FIND_OUT
                 if is_looked_up and (found := (yield from self._look_up_unknown_outcome(attempt, row, open_call))) is not None:
                     return found
+                if has_returned:
+                    yield from self._hold(attempt, row, open_call)
             # The claim fails if anybody has made the call since the row was read, which would also outdate the lookup.
             restarts = is_overridden or (state is OutsideCallStatus.NOT_SENT and not row.is_open)
             claimed: int | None = yield from self.steps.claim(
@@ -281,7 +285,7 @@ class OnceCallExecutor:
         yield from self.steps.mark_unknown(attempt.effect, runs=row.runs, error=row.error or "the worker died during the call")
         open_call.policy = "hold"
         error = open_call.as_error()
-        if attempt.policy == "repeat":
+        if attempt.policy == "repeat" and not (row.error or "").startswith(UNFIT):
             error = OutcomeUnknown(f"{error}. The call was not repeated, because repeat_within has passed")
         raise error
 
@@ -317,7 +321,8 @@ class OnceCallExecutor:
                 found = yield UserFunctionCall(partial(attempt.if_unknown, attempt.key), attempt.outputs)
             except Exception as error:
                 open_call.was_raised = isinstance(error, TimeoutError)  # any other error is about the lookup, not the call
-                open_call.error = f"an unknown outcome; its lookup then failed with {describe_error(error, self.hide)}"
+                if not (row.error or "").startswith(UNFIT):  # that error is the record that the call has returned
+                    open_call.error = f"an unknown outcome; its lookup then failed with {describe_error(error, self.hide)}"
                 yield from self.steps.mark_unknown(attempt.effect, runs=row.runs, error=open_call.error)
                 raise
             if found is NotDone.NOT_DONE:
@@ -340,11 +345,14 @@ class OnceCallExecutor:
             yield from self._record_call_failed(effect, run, OutsideCallStatus.REFUSED, describe_error(error, self.hide))
             raise
         except Exception as error:
-            if is_not_sent(error):
+            if not returned and is_not_sent(error):
                 yield from self._record_call_failed(effect, run, OutsideCallStatus.NOT_SENT, describe_error(error, self.hide))
                 raise
             # A timeout, a lost connection, a bug after the answer: the effect may have happened.
-            open_call.error = (UNFIT if returned and isinstance(error, InvalidEvent) else "") + describe_error(error, self.hide)
+            is_unfit = returned and isinstance(error, InvalidEvent | EffectNotAllowed)
+            open_call.error = (UNFIT if is_unfit else "") + describe_error(error, self.hide)
+            if is_unfit and open_call.policy == "repeat":
+                open_call.policy = "hold"
             open_call.was_raised = True
             if attempt.is_concurrent and len(self._failed_names) > failures:  # ``asyncio.gather`` raises only the first error
                 _count_only_if_task_goes_on(open_call)
