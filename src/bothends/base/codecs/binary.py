@@ -50,6 +50,7 @@ class ParsedBody(NamedTuple):
 
 
 @lru_cache(maxsize=4096)
+@lru_cache(maxsize=4096)
 def mark_of(cls: Any) -> bytes | None:
     """Returns the value of the header ``bothends-bytes``, which says how ``cls`` encodes its bytes fields, or None if no header
     is needed."""

@@ -65,7 +65,7 @@ def stored_type(kind: Any) -> Any:
 def decode_stored(stored: bytes, kind: Any) -> Any:
     """Decodes a stored value as ``kind``. Raises Undecodable."""
     cls = stored_type(kind)
-    body, headers = split_mark(stored)
+    body, headers = split_mark(stored) if stored.endswith(b"\t") else (stored, ())
     if body.startswith(_TAGGED) and not _is_raw(cls):
         try:
             values = json.loads(body.removeprefix(_TAGGED), object_hook=_untagged)

@@ -462,7 +462,7 @@ def _encode_result(result_type: Any, value: Any, name: str) -> bytes:
         raise EffectNotAllowed(
             f"the result of ctx.once({name!r}) has {len(stored)} bytes; the limit is {RESULT_MAX}, so return a smaller result"
         )
-    return with_mark(stored, mark)
+    return stored if mark is None else with_mark(stored, mark)
 
 
 def _build_erased_error(name: str) -> Permanent:
