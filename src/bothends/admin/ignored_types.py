@@ -20,6 +20,8 @@ _BEFORE_S = 3_600.0
 """Ignored events cause a warning up to this many seconds before a handler's first start. A reset goes back as far again."""
 _WARNED_S = 86_400.0
 """Seconds after the last ignored event for which the warning is shown."""
+_UNRESETTABLE_S = 3_600.0
+"""Seconds after the last ignored event at which a finding becomes a warning, if no reset can end it."""
 _READING_S = 1.0
 """Tolerance in seconds for comparing ages that different statements have read."""
 
@@ -28,14 +30,14 @@ class IgnoredTypeReports(NamedTuple):
     findings: list[HealthProblem]
     """About events that were ignored after the first worker with their handler had started."""
     warnings: list[HealthProblem]
-    """About events that were ignored shortly before that."""
+    """About events that were ignored shortly before that, and about older losses that no reset can repair."""
 
 
 class _IgnoredType(NamedTuple):
     type: str
     topics: list[str]
     ignored_s: float
-    """When a worker last reported that it had ignored an event of the type, in Unix seconds."""
+    """When a worker last ignored an event of the type, in Unix seconds. Workers up to 0.4.0 store a slightly later time."""
     added_s: float
     """When the first worker with the handler started."""
 
@@ -46,8 +48,12 @@ def find(
     """Returns the reports about one consumer. A reset of the consumer ends those about the events that it ignored before."""
     reports = IgnoredTypeReports([], [])
     workers = yield from worker_types.read(admin, row.id)
-    handled = {type_ for worker in workers.values() if worker.is_live for type_ in worker.types}
+    live = [worker for worker in workers.values() if not worker.has_stopped and worker.unseen_s <= WORKER_GONE_S]
     covered = yield from coverage.answered(admin, row.id)
+    # A coverage period begins again whenever workers with and without the handler start in turn.
+    first_starts = {type_: covered.now_s - age_s for type_, age_s in (yield from seen(admin, "added", row.id)).items()}
+    handled = {type_: first_starts.get(type_, math.inf) for worker in live for type_ in worker.types}
+    can_reset = has_positions and (declared is None or declared.inbox)
     for ignored in _select_recent(covered, handled, declared):
         age_s = covered.now_s - ignored.ignored_s
         reset_s = math.inf
@@ -55,32 +61,36 @@ def find(
             reset_s = min([reset_s, *(yield from reset_ages_s(admin, row.name, topic))])
         if reset_s <= age_s + _READING_S:
             continue
-        # A worker reports what it has ignored some seconds later. Unless a worker that does not park unknown types was running,
-        # a report just after the handler's start is therefore about earlier events.
-        mixed_ages_s = (yield from seen(admin, "outdated", row.id)).values()
-        was_mixed = any(covered.now_s - mixed_s >= ignored.added_s - WORKER_GONE_S for mixed_s in mixed_ages_s)
-        is_loss = ignored.ignored_s > ignored.added_s + (0.0 if was_mixed else WORKER_GONE_S)
         repair = _describe_repair(row.name, ignored, covered, declared, has_positions=has_positions)
-        if is_loss:
+        if ignored.ignored_s > ignored.added_s:
             what = f"events of type {ignored.type} were ignored after a worker with a handler for them had started"
             fix = f"deploy the handler to all workers; then {repair}"
-            reports.findings.append(HealthProblem("type_ignored", what, fix))
+            if not can_reset:
+                fix += (
+                    ". bothends cannot tell when you have done so: an hour after the last ignored event, this is only a warning"
+                )
+            level = reports.findings if can_reset or age_s < _UNRESETTABLE_S else reports.warnings
+            level.append(HealthProblem("type_ignored", what, fix))
         elif age_s < _WARNED_S:
             what = f"events of type {ignored.type} were ignored shortly before the first worker with a handler for them started"
             reports.warnings.append(HealthProblem("type_ignored", what, f"if the handler needs those events, {repair}"))
     return reports
 
 
-def _select_recent(covered: ConsumerCoveredPeriods, handled: set[str], declared: Consumer | None) -> Iterator[_IgnoredType]:
-    """Yields the types in ``handled`` that were recently ignored, but not long before their handler was added."""
-    for type_ in sorted(handled & covered.ignored.keys()):
+def _select_recent(
+    covered: ConsumerCoveredPeriods, handled: dict[str, float], declared: Consumer | None
+) -> Iterator[_IgnoredType]:
+    """Yields the types in ``handled`` that were recently ignored, but not long before their handler's first start, which
+    is their value."""
+    for type_ in sorted(handled.keys() & covered.ignored.keys()):
         added = {topic: period.noted for topic in covered.topics if (period := covered.stretch(topic, type_)) is not None}
         handler = None if declared is None or declared.declared_topics is not None else declared.handlers.get(type_)
         own_topic = None if declared is None or handler is None else topic_of(handler.event, declared.service.name)
         topics = [topic for topic in sorted(added) if topic == own_topic] or sorted(added)
         ignored_s = covered.ignored[type_]
-        if added and ignored_s > max(covered.now_s - LOST_S, min(added.values()) - _BEFORE_S):
-            yield _IgnoredType(type_, topics, ignored_s, min(added.values()))
+        added_s = min([handled[type_], *added.values()])
+        if added and ignored_s > max(covered.now_s - LOST_S, added_s - _BEFORE_S):
+            yield _IgnoredType(type_, topics, ignored_s, added_s)
 
 
 def _describe_repair(

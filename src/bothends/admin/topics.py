@@ -10,7 +10,7 @@ from typing import NamedTuple
 from bothends.admin.console import AdminSession
 from bothends.base.codecs import manifests
 from bothends.base.codecs.cloudevents import from_record
-from bothends.base.events import EventType, default_topic_of, find_event_type
+from bothends.base.events import EventType, default_topic_of, find_event_type, topic_of
 from bothends.brokers.contract import Broker
 from bothends.core.display import amount
 from bothends.engine.repairs.audit import AuditActor, audit
@@ -140,7 +140,11 @@ def flows(console: AdminSession, service: str | None, newest: int) -> list[Event
                 added.setdefault((topic, message.type), set()).add(message.source)
     for consumer in console.app.declared(service):
         for type_, handler in consumer.handlers.items():
-            for topic in consumer.topics if handler.event.topic is None else [handler.event.topic]:
+            for topic in (
+                consumer.topics
+                if handler.event.topic is None and consumer.declared_topics is not None
+                else [topic_of(handler.event, consumer.service.name)]
+            ):
                 handled.setdefault((topic, type_), []).append(consumer.name)
     return [
         EventCatalogEntry(type_, topic, sorted(added.get((topic, type_), ())), handled.get((topic, type_), []))

@@ -36,7 +36,8 @@ from bothends.core.retry import DELAY_MAX_S, Retry
 from bothends.errors import HandlerEndedTransaction, NotSent, Permanent, RetryAfter, Transient, Unavailable, Undecodable
 
 SHARED_CONSUMER_REMEDY = (
-    "during a rolling release, do nothing: the warning ends when the old workers stop. If one application is a copy of the "
+    "during a rolling release, this ends when the old workers stop, and only `type_ignored` needs a repair. "
+    "If one application is a copy of the "
     'other, stop the copy, rename its Service, and set start="latest" on its consumers. `consumers reset` redelivers the '
     "events that the copy ignored, but not the events that it handled: the inbox does not record which application handled an "
     "event, so find and repair those events from your own tables"

@@ -70,12 +70,13 @@ ANSWERS: Final = "answers:"
 RECOVERED: Final = "recovered:"
 """A timestamped row for each topic: the partitions whose position was lost."""
 HANDLES: Final = "handles:"
-"""A timestamped row for each worker: the event types that it handles, and whether it has stopped."""
-Seen = Literal["application", "worker", "handler", "received", "ignored", "stall", "start", "address", "bands", "outdated"]
+"""A timestamped row for each worker: the event types that it handles, whether it has stopped, and since when there have
+been workers with these types."""
+Seen = Literal["application", "worker", "handler", "received", "ignored", "stall", "start", "address", "bands", "added"]
 """What workers report of a consumer: their application, their name, their handlers, the types of events with and without a
 handler, errors that stop them from going on, their starts, the address at which they reach the database, their name again
-if they read bands of priority, and the workers of 0.4.0 or earlier that they have found beside them. Each row has the time
-of the last report."""
+if they read bands of priority, and the types whose handler they were the first to have. Each row has the time of the last
+report; for an ignored type, workers after 0.4.0 store when they last ignored it."""
 UNREADABLE_ROW_FIX = "find the program that wrote the row; then restore the row from a backup, or delete it"
 
 _Seconds = Annotated[float, msgspec.Meta(ge=0, le=TIME_MAX)]

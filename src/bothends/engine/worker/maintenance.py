@@ -33,7 +33,7 @@ from bothends.stores.common.hosts import PendingHourlyCounts, PolledConsumerStat
 from bothends.stores.common.sequences import wait_longer
 from bothends.stores.common.sessions import Session
 from bothends.stores.connection import Connection
-from bothends.stores.consumers import one_of_each_name
+from bothends.stores.consumers import WORKER_GONE_S, one_of_each_name
 from bothends.stores.coverage import note_no_inbox
 from bothends.stores.faults import DatabaseErrorKind, fault_of, is_refusal
 from bothends.stores.steps import Sql, SqlResult, Steps, drive, run
@@ -152,7 +152,10 @@ class ConsumerMaintenance:
         self._abandoned_sessions: list[Session] = []
         self._must_record_application = self._has_retry_work = self._must_measure_parked = True
         self.owes_report = self._is_cut_off = self._is_parking_full = self._must_read_circuits = False
-        self._must_note_outdated = False
+        self._heartbeat_s = self._watching_since_s = shared.host.clock.now_s()
+        """The database's time of this worker's last heartbeat, and of its first one since the last interruption."""
+        self._forget_absent_s = self._heartbeat_s + worker_types.AWAITED_S
+        self._must_forget_absent = False
         self._membership: tuple[str, Mapping[str, str]] | None = None
         """The id of the broker's cluster, and its ids of the topics. None until this worker is a member of the group. The poll
         thread writes it."""
@@ -214,8 +217,9 @@ class ConsumerMaintenance:
         with self._in_flight_lock as in_flight:
             self.owed_counts = in_flight.counts.take(self.number)
         self._counts_taken_at, self.counts_due_at = now, math.inf
-        # For a consumer that cannot be verified, more must be written with the counts, so its own round stores them.
-        return None if cannot_verify(self._config.consumer) else self.owed_counts
+        # With ignored types, or for a consumer that cannot be verified, more must be written, so its own round does it.
+        counts = self.owed_counts
+        return None if counts is None or counts.ignored_at or cannot_verify(self._config.consumer) else counts
 
     def compare_applications(self, applications: list[str]) -> None:
         """Warns if workers of another application run this consumer too. A copied service whose name was not changed takes
@@ -223,10 +227,10 @@ class ConsumerMaintenance:
         self._must_record_application = self.application not in applications
         if self._must_record_application:
             return
+        self._note_heartbeat()
         if self._config.consumer.fed_by_service:
             applications = one_of_each_name(applications)
         if len(applications) > 1 and applications != self.applications:
-            self._must_note_outdated = True
             _log.warning(
                 "consumer_shared",
                 consumer=self.shared.group,
@@ -235,6 +239,16 @@ class ConsumerMaintenance:
                 do=SHARED_CONSUMER_REMEDY,
             )
         self.applications = applications
+
+    def _note_heartbeat(self) -> None:
+        """Tracks for how long this worker's heartbeat has been uninterrupted. Only in that time could others write theirs."""
+        now_s = self.shared.host.clock.now_s()
+        if abs(now_s - self._heartbeat_s) > WORKER_GONE_S:
+            self._watching_since_s = self._forget_absent_s = now_s
+        self._heartbeat_s = now_s
+        if now_s >= self._forget_absent_s and self._config.consumer.topics:
+            self._must_forget_absent = True
+            self.due_at = min(self.due_at, max(time.monotonic(), self._backoff_until))
 
     # Rounds
 
@@ -290,9 +304,8 @@ class ConsumerMaintenance:
         if self._membership is not None and self._must_record_application:
             applications = self._execute_in_transaction(self._inbox.works_for(self.number, self.application, process_name()))
             self.compare_applications(applications)
-        if self._must_note_outdated:
-            self._execute_in_transaction(worker_types.note_outdated(config.store.admin, self._inbox, self.number))
-            self._must_note_outdated = False
+        if self._must_forget_absent:
+            self._forget_absent_workers()
         if now >= self._report_stalls_at:
             self._report_stalls(now)
         if (waited_s := shared.host.lender.longest_wait_s(shared.group)) is not None:
@@ -436,6 +449,17 @@ class ConsumerMaintenance:
         if self._execute_without_transaction(self._inbox.wake_schema(self.number, self._config.consumer.handlers)):
             self._has_retry_work = self._must_measure_parked = True
 
+    def _forget_absent_workers(self) -> None:
+        config = self._config
+        # After an outage that this worker has not noticed yet, the others look absent too.
+        is_current = self.shared.host.clock.now_s() - self._heartbeat_s <= WORKER_GONE_S
+        watched_s = self._heartbeat_s - self._watching_since_s if is_current else 0.0
+        steps = worker_types.forget_absent(
+            config.store.admin, self.number, process_name(), config.consumer.handlers, watched_s=watched_s
+        )
+        self._forget_absent_s = self._heartbeat_s + self._execute_in_transaction(steps)
+        self._must_forget_absent = False
+
     def _record_topic_ids(self, broker: str, topic_ids: Mapping[str, str]) -> None:
         self._connection.begin()
         recreated = self._execute_in_transaction(self._inbox.reads(self.number, broker, topic_ids))
@@ -457,6 +481,8 @@ class ConsumerMaintenance:
             return
         for kind, types in counts.types.items():
             self._execute_in_transaction(self._inbox.saw(self.number, kind, types))
+        if ages_s := {type_: time.monotonic() - at for type_, at in counts.ignored_at.items()}:
+            self._execute_in_transaction(self._inbox.ignored(self.number, ages_s))
         if cannot_verify(self._config.consumer):
             self._execute_in_transaction(note_no_inbox(self._config.store.admin, self.number, self._config.consumer.topics))
         # Clear the counts before writing them. A write that gets no answer may have succeeded, and repeating it would count

@@ -1,5 +1,6 @@
 """Counts the outcomes of messages until the maintenance thread writes the numbers to the database."""
 
+import time
 from collections.abc import Mapping, Sequence
 
 from bothends.base.events import TYPE_MAX
@@ -22,6 +23,7 @@ class OutcomeCounts:
         self._processed: int | None = None
         self._numbers = {"handled": 0, "copies": 0, "redelivered": 0}
         self._types: dict[Seen, set[str]] = {}
+        self._ignored_at: dict[str, float] = {}
         self._first_new_message_in: dict[Partition, tuple[int, int]] = {}
         """For each partition, the latest assignment in which it had a message that was not a duplicate, and the offset of the
         first such message."""
@@ -61,9 +63,12 @@ class OutcomeCounts:
             if delivery.message is not None and (delivery.handler is not None or delivery.decoded is DecodeStatus.IGNORE)
         }
         for name, handler in handlers.items():
-            types = self._types.setdefault("ignored" if handler is None else "received", set())
-            if len(types) < SEEN_MAX:
-                types.add((name if name.isprintable() else ascii(name))[:TYPE_MAX])
+            printable = (name if name.isprintable() else ascii(name))[:TYPE_MAX]
+            if handler is None:
+                if len(self._ignored_at) < SEEN_MAX or printable in self._ignored_at:
+                    self._ignored_at[printable] = time.monotonic()
+            elif len(types := self._types.setdefault("received", set())) < SEEN_MAX:
+                types.add(printable)
 
     def take_processed(self) -> int | None:
         """Returns how many messages were processed since the last call; None if none has had any outcome."""
@@ -72,6 +77,6 @@ class OutcomeCounts:
 
     def take(self, consumer: int) -> PendingHourlyCounts | None:
         """Returns what was counted since the last call, if anything."""
-        taken = PendingHourlyCounts(consumer, self._numbers, self._types)
-        self._numbers, self._types = dict.fromkeys(self._numbers, 0), {}
-        return taken if taken.types or any(taken.numbers.values()) else None
+        taken = PendingHourlyCounts(consumer, self._numbers, self._types, self._ignored_at)
+        self._numbers, self._types, self._ignored_at = dict.fromkeys(self._numbers, 0), {}, {}
+        return taken if taken.types or taken.ignored_at or any(taken.numbers.values()) else None

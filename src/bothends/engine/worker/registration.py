@@ -234,9 +234,9 @@ def _record_declaration(
     """Records the handlers and options with which the consumer starts. Must be called in the registration's transaction."""
     if consumer.topics:
         run(periods.record_periods(row.id), connection)
+        run(worker_types.note_first_starts(store.admin, store.inbox, row.id, consumer.handlers), connection)
         run(store.inbox.saw(row.id, "handler", handler_names(consumer)), connection)
         run(worker_types.note_start(store.admin, row.id, process_name(), consumer.handlers), connection)
-        run(worker_types.note_outdated(store.admin, store.inbox, row.id), connection)
     if consumer.reads_bands:
         run(store.inbox.saw(row.id, "bands", [process_name()]), connection)
     # A release that did not verify deliveries may have run this consumer without an inbox.

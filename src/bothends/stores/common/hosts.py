@@ -76,6 +76,8 @@ class PendingHourlyCounts(NamedTuple):
     """The keyword arguments of ``InboxSteps.add_hourly_counts``."""
     types: Mapping[Seen, Collection[str]]
     """The types of the events, as for ``InboxSteps.saw``."""
+    ignored_at: Mapping[str, float] = {}
+    """By type, the monotonic time at which an event was last ignored. ``HostSteps.add_counts`` does not store these."""
 
 
 # Each subquery reads one entry of an index. EXISTS may read the rows of all consumers.

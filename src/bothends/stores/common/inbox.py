@@ -183,13 +183,30 @@ class InboxSteps(RateLimitSteps):
         for change in self._last_seen_statements(kind, consumer, types):
             _ = yield change
 
+    def ignored(self, consumer: int, ages_s: Mapping[str, float]) -> Steps[None]:
+        """Like ``saw``, but records how many seconds ago an event of each type was ignored. Keeps a later time that another
+        worker has recorded."""
+        for type_, age_s in sorted(ages_s.items()):
+            yield from self._texts.upsert(
+                "insert into {s}.meta as m (name, value) values (:name, cast({unix} - :age_s as {type:text}))",
+                unique="name",
+                update="value = case when m.value > excluded.value and m.value <= cast({unix} + 1 as {type:text}) "
+                "then m.value else excluded.value end",
+                name=seen_row("ignored", consumer, type_),
+                age_s=age_s,
+            )
+        yield self._keep_latest_seen("ignored", consumer)
+
     def _last_seen_statements(self, kind: Seen, consumer: int, names: Iterable[str]) -> Iterator[Sql]:
         yield self._texts.change(
             "insert into {s}.meta (name, value) select name, cast({unix} as {type:text}) from {rows:seen name text} where true "
             "order by name" + self._texts.on_conflict("name", "value = excluded.value"),
             seen=json.dumps([{"name": seen_row(kind, consumer, name)} for name in set(names)]),
         )
-        yield self._texts.change(
+        yield self._keep_latest_seen(kind, consumer)
+
+    def _keep_latest_seen(self, kind: Seen, consumer: int) -> Sql:
+        return self._texts.change(
             f"delete from {{s}}.meta where {BEGINS} and name in (select name from {{s}}.meta where {BEGINS} and name not in "
             f"(select name from {{s}}.meta where {BEGINS} order by value desc, name limit :most) {{skip}})",
             **beginning(seen_row(kind, consumer, "")),

@@ -130,7 +130,7 @@ class Delivery(msgspec.Struct, eq=False):
     """Whether the message's id is recorded although it does not run: an upcaster has dropped its event, or its handler was
     removed."""
     handler_wait_s: float | None = None
-    """Set if only other workers handle the message's type: the seconds that it waits, unless one of them is seen again."""
+    """Set if only other workers handle the message's type: the seconds after which this worker looks at it again."""
     resent: ResentEventHeader | None = None
     """Set if the message may be an old copy: from a resend, a restored backup or a recovery."""
     _quotable: dict[str, str] | None = None

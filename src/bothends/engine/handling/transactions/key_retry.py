@@ -33,6 +33,7 @@ from bothends.engine.handling.transactions.start_marker import StartMarker
 from bothends.engine.handling.transactions.transaction import MessageProcessorBase
 from bothends.engine.handling.transactions.verdict import Contended, execute_bookkeeping
 from bothends.engine.handling.transactions.writer_schemas import fetch_schemas
+from bothends.stores.coverage import note_dropped
 from bothends.stores.inbox_types import BlockedKeyLease, NewInboxEntry
 from bothends.stores.message_names import is_parked, reopen_inbox_row
 from bothends.stores.rows import ParkedOrDeadMessage
@@ -176,6 +177,8 @@ class ParkedKeyRetrier(MessageProcessorBase):
                 yield from execute_bookkeeping(self._settle_duplicate_or_conflict(delivery, writes))
             elif not delivery.is_runnable:
                 self._settle_unrunnable(delivery, writes)
+                if delivery.handler is None and delivery.decoded is DecodeStatus.IGNORE:
+                    yield from execute_bookkeeping(self._record_ignored(delivery))
             elif delivery.sequence is None or (
                 yield from execute_bookkeeping(self._settle_unless_in_sequence(delivery, writes))
             ):
@@ -187,6 +190,14 @@ class ParkedKeyRetrier(MessageProcessorBase):
             names = [delivery.name for delivery in remaining]
             yield from self.calls.execute_afterwards(self.inbox.put_back(self.config.number, names))
         yield from self._write_and_commit(part, writes, transaction)
+
+    def _record_ignored(self, delivery: Delivery) -> Commands[None]:
+        """Treats a parked message whose handler was removed like any ignored message: its type is reported, and it keeps no
+        inbox row, so that a reset can still deliver it."""
+        assert delivery.message is not None
+        yield from self.inbox.ignored(self.config.number, {delivery.message.type: 0.0})
+        yield from self.inbox.take_out(self.config.number, [delivery.name])
+        yield from note_dropped(self.config.store.admin, self.config.number, [delivery.name])
 
     def _count_crash_in_advance(self, delivery: Delivery) -> Commands[None]:
         """Commits a crash count for a parked message before a run that must not repeat. If this run is interrupted, the next
