@@ -3,7 +3,7 @@
 from tests.django.task_projects import backend_with, dead, effects, write_tasks
 
 TASKS = """
-import asyncio, threading
+import asyncio, contextvars, threading
 
 current, client, started = threading.local(), {}, []
 blocking, released = threading.Event(), threading.Event()
@@ -21,6 +21,7 @@ async def fans_out(context, fails):
     if context.attempt == 1:
         started.append(asyncio.create_task(asyncio.Event().wait()))
         if fails:
+            started.append(asyncio.create_task(asyncio.Event().wait(), context=contextvars.Context()))
             raise ValueError("once")
         await fans_out.aenqueue(True)
     else:
@@ -79,7 +80,8 @@ def start(project, options, call):
 def test_only_a_failed_call_has_its_asyncio_tasks_cancelled(project):
     start(project, "{'retry': Retry(first_s=0)}", "fans_out.enqueue(False)")
     project.until(lambda: effects(project))
-    assert effects(project) == ["ended: [False, True]"]
+    assert effects(project) == ["ended: [False, True, False]"]
+    project.until(lambda: "asyncio_tasks_cancelled" in project.log())
 
 
 def test_queues_share_neither_thread_local_state_nor_a_client(project):

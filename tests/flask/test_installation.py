@@ -87,6 +87,9 @@ def test_create_all_creates_the_bothends_tables_once_and_drop_all_empties_them(d
         count = text(f"select count(*) from {store.admin.table('outbox')}")
         tables = [db.Table(name, db.Column("id", db.Integer)) for name in ("a", "b")]
         db.create_all()
+        db.drop_all()  # outside tests, this may drop the tables of only one tenant
+        db.create_all()
+        app.testing = True
         db.metadata.drop_all(db.engine, tables[:1])
         assert db.session.scalar(count) == 1
         db.session.rollback()

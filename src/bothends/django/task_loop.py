@@ -21,6 +21,7 @@ from asgiref.sync import SyncToAsync, async_to_sync
 from bothends.base.system.executors import EXECUTOR, route_default_executor
 from bothends.base.system.thread_loop import explain_other_loop
 from bothends.core.thread_context import empty_context
+from bothends.telemetry import logs
 
 _BEGIN_WITHIN_S = 1.0
 """Seconds that a call waits for its queue's loop, before it gets a loop of its own."""
@@ -31,6 +32,7 @@ _OTHER_LOOP_ADVICE = (
 )
 _STARTING = threading.Lock()
 _CALL: ContextVar["AsyncTaskCall"] = ContextVar("bothends_async_task_call")
+_log = logs.get("worker")
 
 
 class _QueueLoop:
@@ -61,7 +63,8 @@ def _start_loop(pid: int, consumer: str) -> _QueueLoop:
 def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, /, **options: Any) -> asyncio.Task[Any]:
     """Creates an asyncio task, and records which call has started it, directly or through other asyncio tasks."""
     task = asyncio.Task(coroutine, loop=loop, **options)
-    if (call := _CALL.get(None)) is not None:
+    context = options.get("context")
+    if (call := _CALL.get(None) if context is None else context.get(_CALL)) is not None:
         call.tasks.add(task)
         task.add_done_callback(call.tasks.discard)
     return task
@@ -178,6 +181,12 @@ class AsyncTaskCall:
     async def _cancel_other_tasks(self) -> None:
         loop, current = asyncio.get_running_loop(), asyncio.current_task()
         while others := [task for task in self.tasks.copy() if task is not current and task.get_loop() is loop]:
+            _log.warning(
+                "asyncio_tasks_cancelled",
+                coroutines=", ".join(sorted({getattr(task.get_coro(), "__qualname__", "?") for task in others})),
+                effect="a failed task had started them; a shared client that needs them no longer works in this process",
+                do="start a client's background work with asyncio.create_task(..., context=contextvars.Context())",
+            )
             for task in others:
                 task.cancel()
             await asyncio.wait(others)

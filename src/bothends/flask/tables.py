@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from flask import Flask, appcontext_pushed
+from flask import Flask, appcontext_pushed, current_app, has_app_context
 from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy import Connection, event, inspect
 
@@ -40,7 +40,10 @@ def _create_missing_tables(metadata: Any, connection: object, **_: object) -> No
 
 
 def _empty_tables(metadata: Any, connection: object, **_: object) -> None:
-    """Deletes all messages once the last of the application's tables is dropped, so that none reaches the next test."""
+    """Deletes all messages once a test has dropped the last of the application's tables, so that none reaches the next test.
+    Outside tests, the same call may drop the tables of only one tenant."""
+    if not (has_app_context() and current_app.testing):
+        return
     if not isinstance(connection, Connection) or connection.dialect.name not in DATABASES or not metadata.tables:
         return
     inspector = inspect(connection)

@@ -89,7 +89,7 @@ class _SessionChanges(_OutsideWork):
 
     def find_unsaved(self) -> InstanceState[Any] | None:
         """Returns an object whose change was not saved, and that was not added to or merged into another session."""
-        return next((state for state in self._unsaved() if state not in self.writes.merged), None)
+        return next((state for state in self._unsaved() if not self.writes.is_merged(state)), None)
 
     def _unsaved(self) -> Iterator[InstanceState[Any]]:
         yield from (state for state in self._new if state.key is None)
@@ -105,10 +105,17 @@ class OutsideWrites:
     def __init__(self) -> None:
         self.sessions: dict[_SessionChanges, None] = {}
         self.connections: dict[Connection, _ConnectionWrite] = {}
-        self.merged: weakref.WeakSet[InstanceState[Any]] = weakref.WeakSet()
-        """The objects whose changes ``Session.merge`` has copied to another session."""
+        self.merged: dict[InstanceState[Any], tuple[object, dict[str, Any]]] = {}
+        """The changed objects that ``Session.merge`` has copied to another session, with their values at that time."""
         self.dropped: SourceLine | None = None
         """Where the handler wrote on a connection that it has closed without a commit."""
+
+    def is_merged(self, state: InstanceState[Any]) -> bool:
+        """Returns whether all changes of an object were copied to another session."""
+        if state not in self.merged:
+            return False
+        _, values = self.merged[state]
+        return all(values.get(name) is state.dict.get(name) for name in state.committed_state)
 
     def describe_uncommitted(self) -> str | None:
         """Describes a write that is lost now that the handler has returned. Returns None if there is none."""
@@ -208,7 +215,7 @@ def _session_of(connection: Connection) -> Session | None:
 # Connections
 
 
-def _note_statement(connection: Connection, cursor: Any, sql: str, *_: object) -> None:
+def _note_statement(connection: Connection, cursor: Any, sql: object, *_: object) -> None:
     if (run := RUNNING.get()) is None or _is_workers(connection):
         return
     if (session := _session_of(connection)) is not None:
@@ -287,8 +294,8 @@ def _is_explicit_rollback() -> bool:
 def _wrap_merge(original: Callable[..., Any]) -> Callable[..., Any]:
     @wraps(original)
     def merge(session: Session, state: InstanceState[Any], *arguments: Any, **options: Any) -> Any:
-        if (writes := _get_writes()) is not None and state.session is not session:
-            writes.merged.add(state)
+        if (writes := _get_writes()) is not None and state.modified and state.session is not session:
+            writes.merged[state] = state.obj(), dict(state.dict)
         return original(session, state, *arguments, **options)
 
     return merge

@@ -10,7 +10,8 @@ from bothends.core.statement_kinds import is_write
 
 _TEMPORARY_KEY = "bothends.temporary_tables"
 _TEMPORARY_SCHEMAS = ("temp", "pg_temp")
-_LITERAL_OR_COMMENT = re.compile(r"'[^']*+'|--[^\n]*+|/\*.*?\*/", re.S)
+_QUOTED_OR_COMMENT = re.compile(r"""("[^"]*+")|'[^']*+'|(?<!\w)(\$(?!\d)\w*+\$).*?\2|--[^\n]*+|/\*.*?\*/""", re.S)
+"""Matches literals and comments, and in group 1 quoted names."""
 _TARGET = re.compile(
     r"\s*+(?:with\b.*?[()]\s*+)??"
     r"(?:(?P<creates_temporary>create\s+(?:(?:global|local|or\s+replace)\s+)?temp(?:orary)?\s+(?:table|view))"
@@ -19,23 +20,28 @@ _TARGET = re.compile(
     r"\s+(?:if\s+(?:not\s+)?exists\s+)?(?:\"?(?P<schema>\w+)\"?\.)?\"?(?P<table>\w+)",
     re.I | re.S,
 )
-_CALL = re.compile(r"\s*+call\b", re.I)
+_RUNS_CODE = re.compile(r"\s*+(?:call|do)\b", re.I)
 _DDL = re.compile(r"\s*+(?:create|alter|drop|truncate)\b", re.I)
 _TRANSACTIONAL_DIALECTS = ("postgresql", "mysql", "mariadb", "mssql", "oracle")
 _IDLE = 0  # libpq's status for "no transaction"
 
 
-def has_written(connection: Connection, cursor: Any, sql: str) -> bool:
+def has_written(connection: Connection, cursor: Any, sql: Any) -> bool:
     """Returns whether ``sql``, which may consist of several statements, has written to a table that is not temporary."""
-    statements = _LITERAL_OR_COMMENT.sub(" ", sql).strip("; \n").split(";")
-    writes = [each for each in statements if is_write(each, read_chars=len(each)) and _is_lasting(connection, each)]
+    if hasattr(sql, "as_string"):  # composed with psycopg's module ``sql``
+        sql = sql.as_string(connection.connection.driver_connection)
+    text = sql.decode(errors="replace") if isinstance(sql, bytes) else str(sql)
+    statements = _QUOTED_OR_COMMENT.sub(lambda found: found[1] or " ", text).strip("; \n").split(";")
+    writes = [each for each in statements if _is_lasting_write(connection, each)]
     return bool(writes) and not (len(statements) == 1 and _has_changed_no_row(connection, cursor))
 
 
-def _is_lasting(connection: Connection, statement: str) -> bool:
+def _is_lasting_write(connection: Connection, statement: str) -> bool:
     dialect = connection.dialect.name
-    if dialect == "postgresql" and _CALL.match(statement):
+    if dialect == "postgresql" and _RUNS_CODE.match(statement):
         return not is_in_transaction(connection) or _has_transaction_id(connection)
+    if not is_write(statement, read_chars=len(statement)):
+        return False
     if dialect not in ("postgresql", "sqlite") and _DDL.match(statement):  # most other databases commit DDL at once
         return False
     return not _is_on_temporary_table(connection, statement)

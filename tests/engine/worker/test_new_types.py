@@ -1,6 +1,5 @@
 """In a rolling release, a worker parks the event types that only another live worker of its consumer handles."""
 
-import time
 import uuid
 from contextlib import closing
 from dataclasses import dataclass
@@ -152,7 +151,7 @@ def test_a_worker_stores_when_it_ignored_an_event_and_not_when_it_reported_that(
     def ages_s():
         return list(desk.run(seen(desk.store.admin, "ignored", desk.config.number)).values())
 
-    monkeypatch.setattr(outcome_counts, "time", SimpleNamespace(monotonic=lambda: time.monotonic() - 5_000), raising=False)
+    monkeypatch.setattr(outcome_counts, "time", SimpleNamespace(monotonic=lambda: -5_000.0), raising=False)
     with closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:
         broker.create_topic(TOPIC, 1)
         with working(desk.declare(lambda event, ctx: None, event=Returned), broker):

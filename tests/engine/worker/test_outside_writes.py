@@ -7,6 +7,7 @@ import threading
 from contextlib import closing, suppress
 
 import pytest
+from psycopg.sql import SQL
 from sqlalchemy import NullPool, create_engine, insert, select, text, update
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, sessionmaker
@@ -78,6 +79,15 @@ def merge_and_commit_elsewhere(session):
     session.close()
 
 
+def change_after_merge(session):
+    row = session.get(Stock, "old")
+    row.amount = 2
+    with Session(session.bind) as other:
+        other.merge(row)
+        other.rollback()
+    row.amount = 3
+
+
 def begin_on_driver(session):
     """sqlite3 begins no transaction for a savepoint, and releasing the savepoint would then commit."""
     if session.bind.name == "sqlite":
@@ -90,6 +100,11 @@ LOST = {
     "flush": lambda session: (session.add(Stock(sku="new", amount=1)), session.flush()),
     "attribute": lambda session: setattr(session.get(Stock, "old"), "amount", 2),
     "delete": lambda session: session.delete(session.get(Stock, "old")),
+    "after a merge": change_after_merge,
+    "quoted name": lambda session: (
+        begin_on_driver(session),
+        session.execute(text("""with n as (select 1 as "it's") insert into stock select 'new', 1 from n""")),
+    ),
     "generator": write_in_generator,
     "long statement": lambda session: (
         begin_on_driver(session),
@@ -153,10 +168,11 @@ def test_procedures_and_several_statements_in_one_call(desk, engine):
 
     def handler(placed):
         with engine.connect() as connection:
-            connection.execute(text(placed.order))
+            connection.exec_driver_sql(SQL("{}").format(SQL(placed.order)))
 
     desk.declare(handler, retry=Retry(attempts=1))
     expected = {"call look()": "processed", "call change()": "dead", "set local work_mem = 64; delete from stock": "dead"}
+    expected |= {"select $$select 1; delete from stock$$": "processed", "do $$ begin delete from stock; end $$": "dead"}
     assert {sql: desk.deliver(desk.record(sql, sql))[0] for sql in expected} == expected
 
 

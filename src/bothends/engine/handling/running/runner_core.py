@@ -139,8 +139,6 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
         run = orm.around(partial(call, event, ctx), ctx)
         # If these counts are unchanged after a failure, the handler has not touched the transaction.
         used_before = guard.statement_count, len(guard.emitted)
-        if not self._watches_sqlalchemy and "sqlalchemy" in sys.modules:  # a handler has imported it
-            self._watches_sqlalchemy = listen()
         RUNNING.set(scope)
         ASKING.set(scope.requests)
         try:
@@ -300,6 +298,8 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
         # begun.
         if not self.permit.begin() and command.deliveries[0].on_dead is None:
             raise NotBegun
+        if not self._watches_sqlalchemy and "sqlalchemy" in sys.modules:  # a handler has imported it
+            self._watches_sqlalchemy = listen()
         calls = self._call_handler(command, attached)
         spans = traces.active()
         if spans is None or ((handler := command.deliveries[0].handler) is not None and handler.skips_run):
