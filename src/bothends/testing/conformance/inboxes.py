@@ -378,13 +378,17 @@ class InboxConformance(StoreConformanceBase):
         assert work.do(inbox.works_for(consumer, "shop")) == ["shop"]
 
     def test_types_that_have_come_are_kept_up_to_a_limit(self, work: Work, consumer: int) -> None:
-        """Fails: a misspelt type is not noticed, or a producer that invents types fills the database."""
+        """Fails: a misspelt type is not noticed, a producer that invents types fills the database, or ``health`` misjudges when
+        an event was ignored."""
         for _ in range(2):
             work.do(work.store.inbox.saw(consumer, "received", ["paid"]))
         work.do(work.store.inbox.saw(consumer, "ignored", [f"t{n}" for n in range(SEEN_MAX + 1)]))
         assert list(work.do(seen(work.store.admin, "received", consumer))) == ["paid"]
         names = [name for [name] in work.rows(f"select name from {table(work.store, 'meta')}")]
         assert sum(name.startswith(f"ignored:{consumer}:") for name in names) == SEEN_MAX
+        for age_s in (9_000, 3_000, 6_000):
+            work.do(work.store.inbox.ignored(consumer + 1, {"paid": age_s}))
+        assert 2_999 < work.do(seen(work.store.admin, "ignored", consumer + 1))["paid"] < 6_000
 
     def test_a_topic_that_was_made_anew_is_noticed(self, work: Work, consumer: int) -> None:
         """Fails: events are lost with a deleted topic, and nothing warns the operator."""
