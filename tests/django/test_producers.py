@@ -41,7 +41,7 @@ def announce(**_):
     outbox.add(OrderPlaced("from a receiver"))
 
 post_save.connect(announce, sender=Effect)
-with pytest.raises(NoTransaction, match=r"already committed.*post_save.*around the save\(\)"):
+with pytest.raises(NoTransaction, match=r"already committed.*post_save.*around the save"):
     Effect.objects.create(name="without its event")
 post_save.disconnect(announce, sender=Effect)
 assert Effect.objects.all().delete()[0] == 1

@@ -5,6 +5,8 @@ A task that makes a blocking call stops its loop. Other calls then begin on loop
 begun get the lost time added to their timeouts.
 """
 
+from __future__ import annotations
+
 import asyncio
 import os
 import threading
@@ -31,7 +33,7 @@ _OTHER_LOOP_ADVICE = (
     "blocked; create a client for each queue, and wrap blocking calls in sync_to_async"
 )
 _STARTING = threading.Lock()
-_CALL: ContextVar["AsyncTaskCall"] = ContextVar("bothends_async_task_call")
+_CALL: ContextVar[AsyncTaskCall] = ContextVar("bothends_async_task_call")
 _log = logs.get("worker")
 
 
