@@ -150,8 +150,8 @@ a factor of two in that time. Only the ratios in the next section come from alte
 | bothends with {many_consumers} consumers | – | – | – | – | {many_consumers_threads} |
 
 The worker spends most of its time in the Python code around the handler: writing the inbox row, recording that the handler
-has started, and guarding the transaction. Simultaneous messages run on eight threads, which compete for the GIL at each call
-to the database driver.
+has started, and guarding the transaction. Up to eight messages run at once, each on a thread of its consumer, and these threads
+compete for the GIL at each call to the database driver.
 
 ## Against version {against}
 
