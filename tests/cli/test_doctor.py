@@ -260,13 +260,23 @@ def test_a_server_with_a_standby_seen_by_a_role_that_only_reads(bothends: Cli, m
 
 
 @pytest.mark.needs("pgbouncer")
-@pytest.mark.usefixtures("postgresql")
-def test_pgbouncer_is_noticed(
-    bothends: Cli, pg_database: str, monkeypatch: pytest.MonkeyPatch, pooled: Callable[..., str]
+@pytest.mark.parametrize(
+    ("consumers", "setting", "handlers"), [(1, None, 4), (2, None, 8), (30, None, 8 + 29), (30, "8", 8), (1, "2", 2)]
+)
+def test_behind_a_pooler_it_says_what_a_worker_needs_in_both_modes(
+    bothends: Cli, pg_database: str, monkeypatch: pytest.MonkeyPatch, pooled: Callable[..., str], consumers, setting, handlers
 ) -> None:
+    more = f"for n in range({consumers - 1}): inventory.consumer(f'more{{n}}', owner='team').handle(OrderCreated)(deduct)"
+    (bothends.folder / "shop.py").write_text(SHOP + more)
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", pg_database)
+    set_up(bothends)
+    if setting:
+        monkeypatch.setenv("BOTHENDS_CONNECTIONS", setting)
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", pooled(pg_database, size=20))
     assert rules(bothends) == ["pooler"]
-    assert "--ignore pooler" in bothends.json("doctor")["risks"][0]["fix"]
+    fix = bothends.json("doctor")["risks"][0]["fix"]
+    assert f"{handlers + 2} connections in transaction mode or {handlers + 8} in session mode for each worker" in fix
+    assert "--ignore pooler" in fix
 
 
 @pytest.mark.parametrize(

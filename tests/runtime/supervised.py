@@ -13,7 +13,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from bothends.base.system import deadline
-from bothends.runtime.child_link import UNFINISHED, SupervisorConnection
+from bothends.runtime.child_link import MISCONFIGURED, UNFINISHED, SupervisorConnection
 
 
 def hold_the_lock(fifo: str) -> None:
@@ -39,6 +39,9 @@ def main() -> int:
     match task["does"]:
         case "exits":
             return int(task["status"])
+        case "is_misconfigured":
+            link.say(MISCONFIGURED)
+            return 2
         case "dies_ready":
             link.ready()
             os._exit(3)

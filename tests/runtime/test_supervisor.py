@@ -331,13 +331,14 @@ def test_the_same_wish_twice_is_one(family: Family) -> None:
 
 
 def test_wrong_configuration_ends_it_all_at_once_with_2(family: Family) -> None:
-    family.start({"does": "exits", "status": 2}, {"does": "works"})
+    family.start({"does": "is_misconfigured"}, {"does": "works"})
     assert family.wait() == 2
     assert "child_died" not in family.events()
 
 
-def test_a_child_that_cannot_start_is_tried_again(family: Family) -> None:
-    family.start({"does": "exits", "status": 1})
+@pytest.mark.parametrize("status", [1, 2])
+def test_a_child_that_cannot_start_is_tried_again(family: Family, status: int) -> None:
+    family.start({"does": "exits", "status": status})
     family.until(lambda: len(family.said("child_died")) == 2)
     family.let_pass(0.25)
     family.until(lambda: len(family.pids()) == 3)

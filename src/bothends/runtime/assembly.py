@@ -18,6 +18,7 @@ from bothends.base.config.resolving import need_broker, need_database, need_sour
 from bothends.base.config.settings import Settings
 from bothends.base.config.urls import mask, mask_and_locate
 from bothends.base.registry import ConfluentRegistryClient
+from bothends.base.system.executors import in_own_thread
 from bothends.base.system.runtime_dir import GroupMemberNumberLock, directory
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, queues_for
@@ -110,7 +111,7 @@ class RelayAndWorkerBuilder:
                 purged |= {service: [] for outbox in outboxes for service in outbox.services}
                 describes["outboxes"] = [outbox.name for outbox in outboxes]
             if assignment["role"] in ("work", "both"):
-                await asyncio.to_thread(self._app.preload)
+                await in_own_thread(self._app.preload)
                 consumers = self._app.consumers(assignment.get("service"), assignment.get("consumers") or ())
                 runtime_dir = directory(self._app.settings[consumers[0].service.name].runtime_dir)
                 groups = [self._group(consumer) for consumer in consumers]
@@ -128,7 +129,7 @@ class RelayAndWorkerBuilder:
                     for consumer in consumers:
                         purged.setdefault(consumer.service, []).append(consumer)
                 describes |= {"consumers": groups, "member": membership.index}
-            await asyncio.to_thread(self._check_schemas)  # before a broker is used: an embedded log would upgrade itself
+            await in_own_thread(self._check_schemas)  # before a broker is used: an embedded log would upgrade itself
             components += self._purgers(purged, (assignment.get("handover") or {}).get("purge_at", {}))
             if self._counts_s:
                 components.append(RelayOrWorkerRunHandle("counters", self._counters.run, helps=True))

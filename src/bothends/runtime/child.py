@@ -2,7 +2,7 @@
 
 ``python -m bothends.runtime.child FD`` receives its assignment, the relays or workers to run, over the socket FD. A spare
 process imports the application first, and then waits for its assignment. Exit 0: stopped on request. Exit 1: an unexpected
-error; a restart may help. Exit 2: the configuration is wrong; a restart would not help.
+error; a restart may help. Exit 2, after ``MISCONFIGURED``: the configuration is wrong; a restart would not help.
 
 All imports are at the top, so that they run while the parent still reads its command line.
 """
@@ -11,27 +11,30 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import math
 import os
 import queue
 import signal
 import socket
 import sys
 import threading
-from collections.abc import Callable, Mapping
+import time
+from collections.abc import Mapping
 from typing import Any
 
 from bothends.base.config.resolving import need_database
-from bothends.base.system.executors import route_default_executor
+from bothends.base.system.executors import in_own_thread, route_default_executor
 from bothends.base.system.processes import this_process
 from bothends.core.stop_times import whole_stop_s
 from bothends.errors import BothendsError, ConfigError
 from bothends.runtime.assembly import RelayAndWorkerBuilder, prepare
-from bothends.runtime.child_link import CANNOT, DONE, IDLE, UNFINISHED, WORKS, SupervisorConnection
+from bothends.runtime.child_link import CANNOT, DONE, IDLE, MISCONFIGURED, UNFINISHED, WORKS, SupervisorConnection
 from bothends.runtime.lease_renewer import WorkerLeaseLocation
 from bothends.runtime.meter import MetricsRecorder
 from bothends.runtime.probes import HealthProbes
 from bothends.runtime.replacement import ProcessRecycleLimits, WorkerProcessRecycler
 from bothends.runtime.supervisor import BEAT_S
+from bothends.runtime.threads import ComponentThreadGroup
 from bothends.service.application import LoadedApplication, load
 from bothends.stores import open_store
 from bothends.telemetry import logs, sentry
@@ -43,6 +46,30 @@ GC_THRESHOLDS = (50_000, 20, 100)
 _log = logs.get("child")
 
 
+class _ProcessState:
+    """Whether this process is running or stopping. Only the main thread changes it."""
+
+    def __init__(self, stop_timeout_s: float) -> None:
+        self.stop_s = whole_stop_s(stop_timeout_s)
+        self.changed = asyncio.Event()
+        self.threads: ComponentThreadGroup | None = None
+        """None while the application is imported."""
+        self.is_stopping = False
+        self._exit_by = math.inf
+
+    def stop(self) -> None:
+        """Lets no further message begin, and limits the time until the process has exited. A signal handler may call this."""
+        if not self.is_stopping:
+            self.is_stopping = True
+            self._exit_by = time.monotonic() + 2 * self.stop_s  # once for the handlers, once for lifespans and other threads
+            if self.threads is not None:
+                self.threads.stop_event.set()
+
+    def is_alive(self) -> bool:
+        """Returns whether to send heartbeats. The supervisor kills a process that sends none."""
+        return time.monotonic() < self._exit_by and (self.threads is None or self.threads.is_alive())
+
+
 def main(arguments: list[str]) -> int:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the parent, which stops this process
     link = SupervisorConnection(int(arguments[0]))
@@ -51,17 +78,41 @@ def main(arguments: list[str]) -> int:
         link.say(_prepare(assignment))
         assignment = link.task(wait=True)
     logs.setup(assignment["log_format"], assignment["log_level"], role=assignment["role"], pid=os.getpid())
-    checks: list[Callable[[], bool]] = []  # whether the threads are alive; none while the application is imported
+    state = _ProcessState(assignment["stop_timeout_s"])
     try:
         _need_real_threads()  # a spare has imported the application already
-        link.beat(BEAT_S, lambda: all(is_alive() for is_alive in checks))
-        return asyncio.run(_run(assignment, link, checks))
+        link.beat(BEAT_S, state.is_alive)
+        return _run_event_loop(assignment, link, state)
     except (ConfigError, ImportError) as error:
         _log.error("cannot_start", error=error, exc_info=error if not isinstance(error, BothendsError) else None)
+        link.say(MISCONFIGURED)
         return EXIT_WRONG_USE
-    except Exception as error:
+    except BaseException as error:
         _log.critical("broke", exc_info=error)
         return EXIT_BROKEN
+
+
+def _run_event_loop(assignment: Mapping[str, Any], link: SupervisorConnection, state: _ProcessState) -> int:
+    """Runs the assignment, and returns the exit status.
+
+    An asyncio task that calls ``sys.exit`` interrupts the event loop. The process then stops as after SIGTERM, so that the
+    handler that awaits the task fails like any other, and the other handlers finish.
+    """
+    was_interrupted = False
+    with asyncio.Runner() as runner:
+        loop = runner.get_loop()
+        running = loop.create_task(_run(assignment, link, state))
+        while not running.done():
+            try:
+                loop.run_until_complete(running)
+            except BaseException as error:
+                if not (running.done() or was_interrupted):
+                    was_interrupted = True
+                    _log.critical("broke", exc_info=error, effect="the process finishes its messages, and is restarted")
+            finally:
+                state.stop()
+                state.changed.set()
+        return running.result() or (EXIT_BROKEN if was_interrupted else 0)
 
 
 def _prepare(assignment: Mapping[str, Any]) -> bytes:
@@ -129,16 +180,16 @@ def _replacement(
     return WorkerProcessRecycler(ProcessRecycleLimits.of(app.settings[consumer.service.name] for consumer in consumers), link)
 
 
-async def _run(assignment: Mapping[str, Any], link: SupervisorConnection, checks: list[Callable[[], bool]]) -> int:
-    stopping, changed = False, asyncio.Event()
+async def _run(assignment: Mapping[str, Any], link: SupervisorConnection, state: _ProcessState) -> int:
+    def wake() -> None:
+        state.stop()
+        state.changed.set()
 
-    def stop() -> None:
-        nonlocal stopping
-        stopping = True
-        changed.set()
-
-    # Set before the application is imported, so that a SIGTERM during the import also stops the process.
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop)
+    # Set before the application is imported, so that a SIGTERM during the import also stops the process. The loop's handler
+    # still runs if a library installs its own, and the plain one also runs while a coroutine blocks the loop.
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, wake)
+    signal.signal(signal.SIGTERM, lambda *_: state.stop())
+    os.register_at_fork(after_in_child=_restore_sigterm)
     route_default_executor(asyncio.get_running_loop())
     with logs.importing():
         app = load(assignment["app"], assignment["flags"])
@@ -146,17 +197,17 @@ async def _run(assignment: Mapping[str, Any], link: SupervisorConnection, checks
     settle_memory()
     meter, probes = (MetricsRecorder(), HealthProbes(assignment["stuck_s"])) if assignment.get("metrics") else (None, None)
     replacement = _replacement(app, assignment, link)
-    assembly = RelayAndWorkerBuilder(app, changed, meter, probes, replacement=replacement)
+    assembly = RelayAndWorkerBuilder(app, state.changed, meter, probes, replacement=replacement)
     async with assembly.threads(assignment) as threads:
         link.leases_in(_leased(app, assignment))
         if assignment.get("metrics"):
             link.report = lambda: assembly.report(threads)
-        checks.append(threads.is_alive)
+        state.threads = threads
         if replacement is not None:
             replacement.start()
         threads.start()
         reported_ready = False
-        while not stopping and threads.has_work():
+        while not state.is_stopping and threads.has_work():
             if not threads.is_alive():
                 _exit_with_threads(EXIT_BROKEN)
             if not reported_ready and assignment.get("handover") is None and isinstance(threads.first_error(), ConfigError):
@@ -166,15 +217,17 @@ async def _run(assignment: Mapping[str, Any], link: SupervisorConnection, checks
                 link.ready()
                 stopped = [component.name for component in threads.components if component.error is not None]
                 _log.info("ready", host=socket.gethostname(), **threads.describes, stopped=stopped or None)
-            changed.clear()
-            await changed.wait()
+            state.changed.clear()
+            await state.changed.wait()
         if replacement is not None:
             replacement.end()
-        drained = await asyncio.to_thread(threads.stop, whole_stop_s(assignment["stop_timeout_s"]))
+        state.stop()
+        drained = await in_own_thread(threads.stop, state.stop_s)
         if replacement is not None and (not drained or replacement.has_unfinished_runs()):
             link.say(UNFINISHED)
         link.say(DONE if replacement is not None and replacement.has_handed_over else b"b")  # also sends the last metric counts
-        error = threads.first_error()
+        if isinstance(error := threads.first_error(), ConfigError):
+            link.say(MISCONFIGURED)
     if isinstance(error, ConfigError):
         return EXIT_WRONG_USE
     if error is not None or not drained:
@@ -182,6 +235,13 @@ async def _run(assignment: Mapping[str, Any], link: SupervisorConnection, checks
     if replacement is not None and replacement.has_stuck_thread:
         _exit(0)  # Python would wait for an executor in which the handler hangs
     return 0
+
+
+def _restore_sigterm() -> None:
+    """Makes SIGTERM end a process that a handler has forked. Otherwise the signal would stop the worker instead, and
+    ``multiprocessing`` would wait for ever for the process that it terminates."""
+    signal.set_wakeup_fd(-1)
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
 
 def _exit_with_threads(status: int) -> None:

@@ -33,6 +33,9 @@ WORKS, IDLE, CANNOT = b"w", b"i", b"x"
 MAY_RETIRE, RETIRES, DONE = b"m", b"q", b"d"
 UNFINISHED = b"u"
 """Sent by a stopping child that leaves handlers unfinished, so that the parent kills the programs that they have started."""
+MISCONFIGURED = b"c"
+"""Sent by a child that ends because its configuration is wrong, so that the parent does not restart it. An exit status could
+not say that, since any library can exit with any status."""
 _SEND_S = 1.0
 _ANSWER_S = 30.0
 _TASK_S = 10.0

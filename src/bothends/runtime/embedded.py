@@ -7,6 +7,7 @@ import contextlib
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
+from bothends.base.system.executors import in_own_thread
 from bothends.core.stop_times import whole_stop_s
 from bothends.errors import ConfigError
 from bothends.telemetry import logs
@@ -69,7 +70,7 @@ async def running(service: Service, *, relay: bool = True, workers: bool = True,
         finally:
             service.embedded = None
             # In another thread, since asynchronous handlers need this loop to finish. A cancelled exit waits for it too.
-            stopping = asyncio.ensure_future(asyncio.to_thread(threads.stop, whole_stop_s(timeout_s)))
+            stopping = asyncio.ensure_future(in_own_thread(threads.stop, whole_stop_s(timeout_s)))
             if not await _finish_despite_cancellation(stopping):
                 _log.warning("not_drained", service=service.name, effect="unfinished messages are released and delivered again")
 

@@ -25,7 +25,17 @@ from bothends.base.system.deadline import QUIET_S, SharedDeadlineMemory
 from bothends.base.system.processes import children, is_stopped, reap_orphans
 from bothends.core.backoff import Backoff
 from bothends.core.stop_times import whole_stop_s
-from bothends.runtime.child_link import DONE, MAY_RETIRE, RETIRES, UNFINISHED, ChildStatusReport, SpareProcess, spawn, split
+from bothends.runtime.child_link import (
+    DONE,
+    MAY_RETIRE,
+    MISCONFIGURED,
+    RETIRES,
+    UNFINISHED,
+    ChildStatusReport,
+    SpareProcess,
+    spawn,
+    split,
+)
 from bothends.runtime.lease_renewer import ChildProcessLeaseRenewer, WorkerLeaseLocation
 from bothends.runtime.programs import StartedPrograms
 from bothends.telemetry import logs
@@ -73,6 +83,8 @@ class _SupervisedProcess:
     programs: StartedPrograms | None = None
     leaves_unfinished: bool = False
     """Whether the process has reported that it ends while handlers are unfinished."""
+    is_misconfigured: bool = False
+    """Whether the process has reported that it ends because of a wrong configuration."""
     link: socket.socket | None = None
     heard_at: float = 0.0
     ready_at: float | None = None
@@ -366,6 +378,7 @@ class Supervisor:
         if b"r" in signs and child.ready_at is None:
             child.ready_at = child.heard_at
         child.leaves_unfinished |= UNFINISHED in signs
+        child.is_misconfigured |= MISCONFIGURED in signs
         if RETIRES in signs or UNFINISHED in signs:
             child.remember_programs()
         if RETIRES in signs and not self._standing_by and self._stop_by is None:
@@ -425,12 +438,12 @@ class Supervisor:
         child.excused_until = 0.0
         if child.has_successor:
             self._forget(child)
-            if code in (0, EXIT_WRONG_USE):  # it has logged the consumer that had stopped
+            if code == 0 or child.is_misconfigured:  # it has logged the consumer that had stopped
                 _log.info("child_replaced", child=child.assignment.name, child_pid=pid)
             else:
                 self._died(child, pid, how)
             return
-        if code == EXIT_WRONG_USE:
+        if child.is_misconfigured:
             child.finished = True
             if not self._was_running:  # a wrong configuration stops all children at the first start; later, the others go on
                 self._wrong_use = True

@@ -44,6 +44,8 @@ async def _in_thread(manager: AbstractContextManager[Any]) -> AsyncIterator[Any]
     import asyncio  # Imported here, because a supervisor must start without asyncio.
     from concurrent.futures import ThreadPoolExecutor
 
+    from bothends.base.system.executors import in_own_thread
+
     loop, context = asyncio.get_running_loop(), copy_context()
     thread = ThreadPoolExecutor(1, "bothends-lifespan")
 
@@ -51,7 +53,7 @@ async def _in_thread(manager: AbstractContextManager[Any]) -> AsyncIterator[Any]
         return await loop.run_in_executor(thread, context.run, manager.__exit__, *error)
 
     async with AsyncExitStack() as stack:
-        stack.push_async_callback(asyncio.to_thread, thread.shutdown)
+        stack.push_async_callback(in_own_thread, thread.shutdown)
         resources = await loop.run_in_executor(thread, context.run, manager.__enter__)
         stack.push_async_exit(leave)
         yield resources

@@ -21,7 +21,7 @@ from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
 from bothends.core import connection_loans
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.worker import Worker, stall_detector, thread_pool
+from bothends.engine.worker import Worker, connection_waits, thread_pool
 from bothends.engine.worker.host import WorkerHost
 from bothends.errors import EffectNotAllowed, RetryAfter, StoreUnavailable
 from bothends.stores import Store, open_store, warnings
@@ -148,7 +148,7 @@ def test_a_given_concurrency_is_so_many_transactions_at_once(process: Process, w
 
 def test_the_setting_limits_all_and_health_names_it(process: Process, waits: Waits, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connection_loans, "STARVED_S", 0.0)
-    monkeypatch.setattr(stall_detector, "LONG_S", 0.0)
+    monkeypatch.setattr(connection_waits, "LONG_S", 0.0)
     wide, other = (process.consumer(waits.handle, concurrency=n, connections=3) for n in (12, None))
     process.send(wide, 12)
     until(lambda: len(waits.pids) == 3)

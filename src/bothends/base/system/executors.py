@@ -1,13 +1,14 @@
-"""Keeps the threads of ``asyncio.to_thread`` and ``sync_to_async`` apart when several consumers share an event loop.
+"""Keeps the threads of consumers, and those of bothends itself, apart when they share an event loop.
 
-An event loop has one default executor, whose threads would carry thread-local state from one consumer to another.
+An event loop has one default executor. Its threads would carry thread-local state from one consumer to another, and a
+consumer that fills it would delay everything else that uses it.
 """
 
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -31,6 +32,16 @@ class _RoutingExecutor(ThreadPoolExecutor):
 def route_default_executor(loop: asyncio.AbstractEventLoop) -> None:
     """Makes the loop's default executor follow ``EXECUTOR``. Use it only for a loop that bothends has created."""
     loop.set_default_executor(_RoutingExecutor(thread_name_prefix="asyncio"))
+
+
+async def in_own_thread(function: Callable[..., T], /, *args: Any) -> T:
+    """Calls ``function`` like ``asyncio.to_thread``, but in a new thread, so that it never waits for the application's jobs."""
+    executor = ThreadPoolExecutor(1, thread_name_prefix="bothends-call")
+    try:
+        called = executor.submit(copy_context().run, function, *args)
+    finally:
+        executor.shutdown(wait=False)
+    return await asyncio.wrap_future(called)
 
 
 class SyncToAsyncThread:

@@ -22,9 +22,10 @@ from bothends.core.capacity import ParkedMessageLimits
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.engine.worker.application_identity import application_of
 from bothends.engine.worker.claims import OtherWorkersClaims
+from bothends.engine.worker.connection_waits import PoolWaitMonitor
 from bothends.engine.worker.hooks import JobMessageGenerator
 from bothends.engine.worker.shared_state import WorkerSharedState
-from bothends.engine.worker.stall_detector import PoolWaitMonitor, StallDetector
+from bothends.engine.worker.stall_detector import StallDetector
 from bothends.engine.worker.wait_queue_maintenance import ParkedKeyMaintenance
 from bothends.errors import ConfigError
 from bothends.service.verifiable import cannot_verify

@@ -11,7 +11,7 @@ from bothends.base.config import passwords
 from bothends.base.config.urls import mask, parts_of
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError
-from bothends.stores.connection import AsyncConnection, Connection, DatabaseConnectionLimits, is_pooled
+from bothends.stores.connection import AsyncConnection, Connection, DatabaseConnectionLimits
 from bothends.stores.contract import OutboxSteps, RelaySteps, Store
 from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdminSteps
 from bothends.stores.postgresql.erasure import PostgresqlErasure
@@ -92,7 +92,7 @@ class PostgresqlStore(Store):
         return connection_limit()
 
     def risks(self, connection: Connection) -> list[ConfigurationRisk]:
-        return run(risks(pooled=is_pooled(connection)), connection) + run(self.sessions.risks(), connection)
+        return run(risks(), connection) + run(self.sessions.risks(), connection)
 
     def log_tables(self, time_left: Callable[[float], float]) -> BrokerTableClient:
         from bothends.stores.postgresql.log_tables import PostgresqlBrokerClient

@@ -46,15 +46,6 @@ _OBJECTS = """
     where not tgisinternal and tgenabled in ('O', 'A')
     union all select proname, 'a function' from pg_proc where pronamespace = (select oid from space)"""
 
-_POOLER = ConfigurationRisk(
-    "warning",
-    "pooler",
-    "the URL leads to a connection pooler, whose pool size bothends cannot check; if handlers fill the pool, heartbeats wait, "
-    "and other workers repeat the handlers' work",
-    "make the pool larger than the handler connections of all workers together, then use `bothends doctor --ignore pooler`; "
-    "docs/reference/connections.md describes what else changes behind a pooler or proxy",
-)
-
 
 def connection_limit() -> Steps[DatabaseConnectionLimits]:
     result = yield _LIMITS
@@ -65,9 +56,8 @@ def objects(schema: str) -> Sql:
     return Sql(_OBJECTS, {"schema": schema})
 
 
-def risks(*, pooled: bool) -> Steps[list[ConfigurationRisk]]:
-    """Returns the PostgreSQL settings that can break a delivery guarantee, and with ``pooled`` a warning about the pooler in
-    front of the server."""
+def risks() -> Steps[list[ConfigurationRisk]]:
+    """Returns the PostgreSQL settings that can break a delivery guarantee."""
     settings: dict[str, str] = dict((yield Sql(_SETTINGS)).rows)
     [(is_standby, has_standby, is_neon)] = (yield Sql(_SERVER)).rows
     if is_neon:  # its commits wait for its storage service, and the server's own disk is only a cache
@@ -113,8 +103,6 @@ def risks(*, pooled: bool) -> Steps[list[ConfigurationRisk]]:
                 "set synchronous_standby_names and synchronous_commit = on, or never promote that standby",
             )
         )
-    if pooled:
-        detected.append(_POOLER)
     detected += _of_isolation_and_encoding(settings)
     return detected if is_standby else detected + (yield from _of_identity())
 
