@@ -210,7 +210,7 @@ GOALS = {
     "footprint": [6, 600, 16] * 2,
     "waiting": [1000, 16, 30],
     "rolling": [0] * 3,
-    "deliveries": [0.5, 0.55, 0.67, 25, 25, 30, 1.5, 1.15, 6.5],
+    "deliveries": [0.5, 0.55, 0.67, 30, 1.5, 1.15, 6.5],
     "baseline": [1.1, 1.1, 1.0],
 }
 SMALLER: dict[str, dict[str, Any]] = {
