@@ -31,7 +31,7 @@ from bothends.explorer.world.clock import install_sqlite_clock
 from bothends.message import Record
 from bothends.stores import Store, open_store
 from bothends.stores.postgresql import relay_rows
-from bothends.stores.postgresql.connection import UNANSWERED
+from bothends.stores.postgresql.tcp import TCP_DEFAULTS
 from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, run
@@ -309,7 +309,7 @@ def rig_of(request: pytest.FixtureRequest) -> Iterator[Callable[..., Rig]]:
                 haste.setattr(name, value)
             for name, value in PATIENCE.items():
                 patch.setattr(name, value)
-            patch.setitem(UNANSWERED, "tcp_user_timeout", int(HANG_S * 1000))
+            patch.setitem(TCP_DEFAULTS, "tcp_user_timeout", int(HANG_S * 1000))
             relay_rows._fetch_text.cache_clear()
             stack.callback(relay_rows._fetch_text.cache_clear)
 

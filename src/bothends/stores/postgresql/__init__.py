@@ -79,9 +79,9 @@ class PostgresqlStore(Store):
         return await connect_async(self.url, name=name, factory=factory)
 
     def connect_groups(self, *, name: str = "bothends") -> Connection:
-        from bothends.stores.postgresql.connection import UNANSWERED, connect
+        from bothends.stores.postgresql.connection import connect
 
-        return connect(self.url, name=name, options=UNANSWERED, ends_with_client=True)
+        return connect(self.url, name=name, ends_with_client=True)
 
     def guard_class(self, *, is_async: bool) -> type[Guard]:
         from bothends.stores.postgresql.guard import GuardedAsyncPsycopgConnection, GuardedPsycopgConnection

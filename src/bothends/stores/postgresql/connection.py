@@ -7,19 +7,21 @@ committed.
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 import shlex
 import sys
 import time
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import partial
+from functools import cache, partial
 from operator import call
 from typing import Any
 from urllib.parse import parse_qsl
 
 from bothends.base.config import passwords
 from bothends.base.config.urls import mask, normal_database, parts_of
+from bothends.base.system.executors import in_own_thread
 from bothends.errors import ConfigError, MissingExtra, StoreUnavailable
 from bothends.stores.connection import CommitRefused, NoAnswer
 from bothends.stores.guard import Guard
@@ -32,11 +34,13 @@ from bothends.stores.postgresql.pooler import (
     PgBouncerSessionState,
     has_fake_backend_pid,
 )
+from bothends.stores.postgresql.tcp import apply_tcp_defaults, watch_silent_server, watching_client
 from bothends.stores.steps import Calls, Sql, SqlResult, Steps, drive, drive_async, numbered
 
 try:
     import psycopg
     from psycopg import waiting
+    from psycopg.conninfo import conninfo_attempts, conninfo_to_dict
     from psycopg.pq import ConnStatus, Format, TransactionStatus
     from psycopg.rows import tuple_row
 
@@ -48,10 +52,6 @@ except ImportError as error:  # pragma: no cover - the extras are installed in o
 
 
 CONNECT_TIMEOUT_S = 5
-UNANSWERED = {"keepalives_idle": 1, "keepalives_interval": 1, "keepalives_count": 3, "tcp_user_timeout": 3_000}
-"""libpq options with which a connection breaks about three seconds after the network is cut, instead of many minutes."""
-_KEEPALIVES = {"keepalives_idle": 5, "keepalives_interval": 2, "keepalives_count": 5}
-"""TCP keepalives of a worker's connections, which notice a dead server after 15 s. The URL may give others."""
 
 _NO_DATABASE = re.compile(r'database "(.+?)" does not exist')
 # BEGIN names the isolation level, because a role may have another default. Under REPEATABLE READ, a statement that has waited
@@ -61,6 +61,12 @@ _READ_ONLY = Sql("set transaction read only")
 _REST_S = 1.0
 """Seconds for which a rollback waits for a statement that another task still runs."""
 _IN_TRANSACTION = (TransactionStatus.INTRANS, TransactionStatus.INERROR, TransactionStatus.ACTIVE)
+_WATCH_AFTER_S = 0.5
+"""Seconds of silence after which a waiting connection begins to check whether the server's host still answers."""
+WAIT_WAKES = tuple(map(int, re.findall(r"\d+", psycopg.__version__))) >= (3, 2, 11)
+"""Whether psycopg's usual synchronous wait wakes a generator while the server is silent. Its ``wait_poll`` always does."""
+_ADDRESS = ("host", "hostaddr", "port")
+_NO_HOST_NAME = re.compile(r"[\d.]*|[/@].*|.*:.*")
 
 
 def dsn(url: str) -> str:
@@ -79,14 +85,26 @@ def login(url: str) -> dict[str, Any]:
         raise StoreUnavailable(f"PostgreSQL cannot be used: {error}") from None
 
 
-def _arguments(url: str, name: str, factory: type[Any] | None = None) -> dict[str, Any]:
+def _has_host_name(url: str) -> bool:
+    """Returns whether one of the URL's hosts is neither an IP address nor a Unix socket."""
+    hosts = str(conninfo_to_dict(dsn(url)).get("host", os.environ.get("PGHOST", "")))
+    return not all(_NO_HOST_NAME.fullmatch(host) for host in hosts.split(","))
+
+
+def _login_and_addresses(url: str) -> dict[str, Any]:
+    """Returns the result of ``login``, and the arguments that give each of the URL's hosts with its IP addresses. Both may
+    block."""
+    attempts = conninfo_attempts({name: value for name, value in conninfo_to_dict(dsn(url)).items() if name in _ADDRESS})
+    lists = {name: [str(attempt.get(name, "")) for attempt in attempts] for name in _ADDRESS}
+    return {name: ",".join(values) for name, values in lists.items() if any(values)} | login(url)
+
+
+def _arguments(url: str, name: str) -> dict[str, Any]:
     # Arrays and messages are written as UTF-8, so the connection must use it, whatever the role, the database or
     # PGCLIENTENCODING say.
     arguments: dict[str, Any] = {"autocommit": True, "application_name": name[:63], "client_encoding": "UTF8"}
     if "connect_timeout" not in dsn(url):
         arguments["connect_timeout"] = CONNECT_TIMEOUT_S
-    if factory is not None and issubclass(factory, Guard) and "keepalives" not in url:
-        arguments |= _KEEPALIVES
     return arguments
 
 
@@ -143,9 +161,12 @@ def as_text(value: str | int | float | bytes | None) -> bytes | None:
     return text
 
 
-def limited(sending: Generator[Any, Any, Any], may_wait: Callable[[float], bool]) -> Generator[Any, Any, Any]:
-    """Wraps a psycopg I/O generator, and raises NoAnswer once the server has been silent for longer than ``may_wait`` allows.
-    It relies on psycopg waking the generator ten times a second."""
+def limited(
+    sending: Generator[Any, Any, Any], pgconn: Any, may_wait: Callable[[float], bool] | None = None
+) -> Generator[Any, Any, Any]:
+    """Wraps a psycopg I/O generator, so that the connection breaks if the server's host has vanished. Also raises NoAnswer once
+    the server has been silent for longer than ``may_wait`` allows. It relies on psycopg waking the generator ten times a
+    second."""
     silent_since = None
     try:
         wanted = next(sending)
@@ -155,11 +176,28 @@ def limited(sending: Generator[Any, Any, Any], may_wait: Callable[[float], bool]
             # psycopg woke the generator although the socket is not ready, so the server is still silent.
             else:
                 silent_since = silent_since or time.monotonic()
-                if not may_wait(silent_s := time.monotonic() - silent_since):
+                if (silent_s := time.monotonic() - silent_since) >= _WATCH_AFTER_S:
+                    watch_silent_server(pgconn)
+                if may_wait is not None and not may_wait(silent_s):
                     raise NoAnswer(f"the connection was closed after {silent_s:.1f} s without an answer")
             wanted = sending.send(ready)
     except StopIteration as done:
         return done.value
+
+
+@cache
+def _watched(factory: type[Any]) -> type[Any]:
+    """Returns a subclass of a psycopg connection class whose waits are ``limited``. A guard does that by itself."""
+    if issubclass(factory, Guard):
+        return factory
+    is_async = issubclass(factory, psycopg.AsyncConnection)
+
+    def wait(self: Any, gen: Any, *arguments: Any, **options: Any) -> Any:
+        if WAIT_WAKES or is_async:
+            return factory.wait(self, limited(gen, self.pgconn), *arguments, **options)
+        return waiting.wait_poll(limited(gen, self.pgconn), self.pgconn.socket, 0.1)
+
+    return type(factory.__name__, (factory,), {"wait": wait})
 
 
 class _PostgresqlConnectionBase:
@@ -169,6 +207,9 @@ class _PostgresqlConnectionBase:
     driver: Any
     pooler: PgBouncerSessionState | None = None
     """Set if a pooler stands between this connection and the server."""
+    _watching: Sequence[Sql] = ()
+    """The statement that makes the server watch this client; none behind a pooler. It is sent along with the statements that
+    set the connection up, and with RESET ALL, so it needs no round trip of its own."""
     # Each of these returns a coroutine on an asynchronous connection.
     _at_once: Callable[..., Any]
     rollback: Callable[[], Any]
@@ -188,6 +229,7 @@ class _PostgresqlConnectionBase:
     def _setting_up(self, *, ends_with_client: bool) -> Steps[None]:
         """Sets up a new connection: detects a pooler or a load balancer, and overrides unsafe settings of the role."""
         driver = self.driver
+        self._watching = [Sql(watching_client(driver.pgconn, driver.pgconn.backend_pid))]
         server, corrections = yield from wrong_settings()
         # The login reached a primary, but a standby answered this query: a load balancer sends reads elsewhere, so we would not
         # see our own writes.
@@ -198,11 +240,15 @@ class _PostgresqlConnectionBase:
         is_direct = server.has_pooler_off and b"bothends.pooler" in driver.pgconn.options
         if is_direct or not has_fake_backend_pid(driver, server.pid):
             yield from apply_corrections(corrections)
+            if has_fake_backend_pid(driver, server.pid):  # so the first attempt has changed nothing
+                self._watching = [Sql(watching_client(driver.pgconn, server.pid))]
+                yield self._watching[0]
             if ends_with_client:
                 yield Sql(ending_with_client(server.pid))
             return
         # Behind a pooler, a SET would stay with one server process and reach its next client. So the settings are kept here,
         # and repeated in each transaction.
+        self._watching = ()
         kept = {name: value for name in KEPT_FOR_CLIENTS if (value := driver.info.parameter_status(name)) is not None}
         self.pooler = PgBouncerSessionState(driver, corrections, kept)
         # Try the corrections once, so that a role that may not make them fails at login instead of in every transaction.
@@ -213,11 +259,12 @@ class _PostgresqlConnectionBase:
         """Runs a statement of ``_setting_up``. Raises StoreUnavailable if no answer comes within the URL's ``connect_timeout``:
         a pooler accepts a login by itself, and may then let the first statement wait for minutes."""
         limit_s = float(self.driver.info.get_parameters().get("connect_timeout") or 0)
-        sending = self._round_trips.send([statement])
+        pgconn = self.driver.pgconn
+        sending = self._round_trips.send([statement, *self._watching], 0)
         try:
-            result: SqlResult = yield from limited(sending, lambda silent_s: not 0 < limit_s <= silent_s)
+            result: SqlResult = yield from limited(sending, pgconn, lambda silent_s: not 0 < limit_s <= silent_s)
         except NoAnswer:
-            self.driver.pgconn.finish()
+            pgconn.finish()
             raise StoreUnavailable(
                 f"PostgreSQL cannot be used: the login was accepted, and then no answer came for {limit_s:g} s; behind a "
                 "pooler, check that the server is up and that the pool is large enough"
@@ -267,9 +314,10 @@ class _PostgresqlConnectionBase:
         # SET LOCAL lasts for one transaction only, so a statement outside a transaction gets one of its own.
         return self._send_and_pick_result([BEGIN, *before, statement, COMMIT], -2)
 
-    def _setup(self) -> Sequence[BoundSqlStatement]:
-        """Returns the statements that restore an ORM's settings after RESET ALL, on a connection without a pooler."""
-        return () if self._guard is None else self._guard.setup
+    def _setup(self) -> Sequence[Sql | BoundSqlStatement]:
+        """Returns the statements that restore the server's TCP settings and an ORM's settings after RESET ALL, on a connection
+        without a pooler."""
+        return [*self._watching, *(() if self._guard is None else self._guard.setup)]
 
     def _send_and_pick_result(self, statements: Sequence[Sql | BoundSqlStatement], place: int) -> Calls[SqlResult]:
         """Sends statements in one round trip, and returns the result of the one at index ``place``. If they fail, a transaction
@@ -308,7 +356,7 @@ class PostgresqlConnection(_PostgresqlConnectionBase):
     def execute(self, statement: Sql, /) -> SqlResult:
         if self.pooler is not None and (calls := self._with_state(self.pooler, statement)) is not None:
             return drive(calls, call)
-        # RESET ALL also undoes the settings with which an ORM set the connection up, so they are repeated right after it.
+        # RESET ALL also undoes the settings with which the connection was set up, so they are repeated right after it.
         if statement is RESET_ALL and (setup := self._setup()):
             return self._at_once([statement, *setup], 0)
         if self._round_trips.replaces_cursor(statement):
@@ -444,15 +492,16 @@ def connect(
     *,
     name: str = "bothends",
     factory: type[psycopg.Connection[Any]] | None = None,
-    options: Mapping[str, Any] = {},
     ends_with_client: bool = False,
 ) -> PostgresqlConnection:
-    """Opens a connection of class ``factory``; ``options`` are libpq's. Raises StoreUnavailable within ``CONNECT_TIMEOUT_S``
-    per address. Raises ConfigError for a URL that libpq cannot read, and for a role for which triggers do not fire."""
+    """Opens a connection of class ``factory``. Raises StoreUnavailable within ``CONNECT_TIMEOUT_S`` per address. Raises
+    ConfigError for a URL that libpq cannot read, and for a role for which triggers do not fire."""
     with _explained(url):
-        driver = (factory or psycopg.Connection).connect(dsn(url), **_arguments(url, name, factory), **options, **login(url))
+        base: Any = factory or psycopg.Connection
+        driver = _watched(base).connect(dsn(url), **_arguments(url, name), **login(url))
         connection = PostgresqlConnection(driver)
         try:
+            apply_tcp_defaults(driver.pgconn)
             connection.set_up(ends_with_client=ends_with_client)
         except BaseException:
             connection.close()
@@ -468,11 +517,15 @@ async def connect_async(
 ) -> PostgresqlAsyncConnection:
     """Opens an asynchronous PostgreSQL connection of class ``factory``. Raises the same errors as ``connect``."""
     with _explained(url):
-        # The user's password function may block, so it must not run on the event loop.
-        password = await asyncio.to_thread(login, url) if passwords.PARAMETER in url else {}
-        driver = await (factory or psycopg.AsyncConnection).connect(dsn(url), **_arguments(url, name, factory), **password)
+        # Neither the user's password function nor a name lookup may block the event loop. psycopg would use the loop's default
+        # executor for the lookup, but the user's code may occupy all its threads.
+        may_block = passwords.PARAMETER in url or _has_host_name(url)
+        found = await in_own_thread(_login_and_addresses, url) if may_block else {}
+        base: Any = factory or psycopg.AsyncConnection
+        driver = await _watched(base).connect(dsn(url), **_arguments(url, name), **found)
         connection = PostgresqlAsyncConnection(driver)
         try:
+            apply_tcp_defaults(driver.pgconn)
             await connection.set_up()
         except BaseException:
             await connection.close()

@@ -23,7 +23,8 @@ POSTGRESQL = Dialect(
     keeps_published=True,
     pipelines=True,
     inserts_in_with=True,
-    begin_reading=(Sql("begin read only", rows=False),),
+    # A handler may read a large result slowly, and the server's tcp_user_timeout would take that for a dead client.
+    begin_reading=(Sql("begin read only; set local tcp_user_timeout to default", rows=False),),
 )
 # Each reading of the clock is a subquery, so that it is evaluated once. PostgreSQL cannot use an index to compare with a value
 # that changes for each row.

@@ -27,8 +27,8 @@ from psycopg.pq import ConnStatus, TransactionStatus
 from bothends.stores.connection import DriverTransactionState, NoAnswer, PipelineGivenUp
 from bothends.stores.faults import DatabaseErrorKind, fault_of, is_cancelled_twice
 from bothends.stores.guard import ConnectionGuardPhase, Guard, flushes
-from bothends.stores.postgresql.connection import BEGIN, COMMIT, limited
-from bothends.stores.postgresql.pooler import BoundSqlStatement, PgBouncerSessionState, pooler_of
+from bothends.stores.postgresql.connection import BEGIN, COMMIT, WAIT_WAKES, limited
+from bothends.stores.postgresql.pooler import POOLER_ATTRIBUTE, BoundSqlStatement, PgBouncerSessionState
 from bothends.stores.postgresql.round_trips import SqlPipelineSender
 from bothends.stores.steps import Sql
 
@@ -40,8 +40,6 @@ _STATES: dict[int, DriverTransactionState] = {
     TransactionStatus.INTRANS: DriverTransactionState.OPEN,
 }
 _IDLE = int(TransactionStatus.IDLE)
-_WAKES = tuple(map(int, re.findall(r"\d+", psycopg.__version__))) >= (3, 2, 11)
-"""Whether psycopg's usual synchronous wait wakes a generator while the server is silent. Its ``wait_poll`` always does."""
 _READ_CHARS = 2_000
 """Statements with more characters than this are neither cached nor pipelined."""
 _BEGINNINGS = re.compile(
@@ -353,7 +351,7 @@ class GuardedPsycopgConnection(_PsycopgConnectionGuard, psycopg.Connection[Any])
                 self.write()
             finally:
                 self.lock.acquire()
-        if (pooler := pooler_of(self)) is not None:
+        if (pooler := getattr(self, POOLER_ATTRIBUTE, None)) is not None:
             gen = self._record_behind_pooler(pooler, gen)
         elif self._setup_statements is not None and _is_repeatable_setting(gen):
             gen = noting(self._setup_statements, gen)
@@ -361,11 +359,9 @@ class GuardedPsycopgConnection(_PsycopgConnectionGuard, psycopg.Connection[Any])
 
     def _wait_for_server(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         try:
-            if self.may_wait is None:
-                return super().wait(gen, *arguments, **options)
-            if _WAKES:
-                return super().wait(limited(gen, self.may_wait), *arguments, **options)
-            return waiting.wait_poll(limited(gen, self.may_wait), self.pgconn.socket, 0.1)
+            if WAIT_WAKES:
+                return super().wait(limited(gen, self.pgconn, self.may_wait), *arguments, **options)
+            return waiting.wait_poll(limited(gen, self.pgconn, self.may_wait), self.pgconn.socket, 0.1)
         except psycopg.Error as error:
             self._record_error(error)
             raise
@@ -410,7 +406,7 @@ class GuardedAsyncPsycopgConnection(_PsycopgConnectionGuard, psycopg.AsyncConnec
                 await self.write()
             finally:
                 await self.lock.acquire()
-        if (pooler := pooler_of(self)) is not None:
+        if (pooler := getattr(self, POOLER_ATTRIBUTE, None)) is not None:
             gen = self._record_behind_pooler(pooler, gen)
         elif self._setup_statements is not None and _is_repeatable_setting(gen):
             gen = noting(self._setup_statements, gen)
@@ -418,7 +414,7 @@ class GuardedAsyncPsycopgConnection(_PsycopgConnectionGuard, psycopg.AsyncConnec
 
     async def _wait_for_server(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         try:
-            return await super().wait(gen if self.may_wait is None else limited(gen, self.may_wait), *arguments, **options)
+            return await super().wait(limited(gen, self.pgconn, self.may_wait), *arguments, **options)
         except (psycopg.Error, CancelledError) as error:
             if is_cancelled_twice(error) and self.pgconn.transaction_status == TransactionStatus.ACTIVE:
                 # The task was cancelled again while psycopg was cancelling the statement, so nobody will read the answer. Close

@@ -28,9 +28,10 @@ from bothends.stores.log_tables import (
     TopicEndOffsets,
     TopicUnusable,
 )
-from bothends.stores.postgresql.connection import UNANSWERED, as_text, connect
+from bothends.stores.postgresql.connection import as_text, connect
 from bothends.stores.postgresql.dialect import texts
 from bothends.stores.postgresql.round_trips import result_of
+from bothends.stores.postgresql.tcp import apply_tcp_defaults
 
 _CONNECT_S = 3
 OF_A_TOPIC = ("BE001", "BE002")
@@ -150,9 +151,10 @@ class BrokerDatabaseConnection:
     def __init__(self, url: str) -> None:
         if "connect_timeout" not in (query := parts_of(url)[3]):
             url = f"{url.removesuffix('?')}{'&' if query else '?'}connect_timeout={_CONNECT_S}"
-        connection = connect(url, name="bothends broker", options=UNANSWERED)
+        connection = connect(url, name="bothends broker")
         self._driver: psycopg.Connection[Any] = connection.driver
         self._pgconn = self._driver.pgconn
+        apply_tcp_defaults(self._pgconn, never_waits_long=True)  # a large statement is given up after ``ANSWER_S``
         self.pooled = is_pooled(connection)
         self.warnings: list[str] = []
         """The server's warnings during the latest statement about a cancelled wait for a standby."""

@@ -32,7 +32,8 @@ it."""
 KEPT_FOR_CLIENTS = ("client_encoding", "DateStyle", "TimeZone", "standard_conforming_strings", "application_name")
 """The settings that PgBouncer keeps for each client. It sets them with SET, so RESET ALL loses them."""
 
-_ATTRIBUTE = "_bothends_pooler"
+POOLER_ATTRIBUTE = "_bothends_pooler"
+"""The attribute of a driver connection that has its ``PgBouncerSessionState``."""
 _SETUP_MAX = 100
 _KEY_BITS = 58
 _HOLD_UNTIL_THE_END = """
@@ -84,7 +85,7 @@ def has_fake_backend_pid(driver: Any, server_pid: int) -> bool:
 
 def pooler_of(driver: object) -> PgBouncerSessionState | None:
     """Returns the pooler state of a driver connection that bothends has opened, or None if it leads directly to the server."""
-    pooler: PgBouncerSessionState | None = getattr(driver, _ATTRIBUTE, None)
+    pooler: PgBouncerSessionState | None = getattr(driver, POOLER_ATTRIBUTE, None)
     return pooler
 
 
@@ -104,7 +105,7 @@ class PgBouncerSessionState:
         self._keep = Sql(f"select {calls}", {f"v{number}": value for number, value in enumerate(kept.values())})
         self._key: int | None = None
         driver.prepare_threshold = None
-        setattr(driver, _ATTRIBUTE, self)
+        setattr(driver, POOLER_ATTRIBUTE, self)
 
     def take_name(self) -> str:
         """Gives the session a new name, ``lock KEY``, and returns it. Each later transaction holds the advisory lock KEY, by

@@ -12,6 +12,7 @@ from psycopg import pq
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from bothends.stores.postgresql.connection import CONNECT_TIMEOUT_S, dsn, ending_with_client, login
+from bothends.stores.postgresql.tcp import apply_tcp_defaults, watching_client
 from bothends.stores.postgresql.wal.pgoutput import PgOutputDecoder, WalEventPage, WalStreamEnded
 from bothends.stores.postgresql.wal.slots import FAILOVER_MIN, lsn_text
 
@@ -48,10 +49,6 @@ class ReplicationConnection:
             options=options,
             client_encoding="UTF8",
             connect_timeout=url_options.get("connect_timeout", CONNECT_TIMEOUT_S),
-            keepalives_idle=10,
-            keepalives_interval=5,
-            keepalives_count=3,
-            tcp_user_timeout=15_000,
             **login(url),
         )
         self._connection: Any = pq.PGconn.connect(info.encode())
@@ -59,6 +56,7 @@ class ReplicationConnection:
             text = self._connection.get_error_message().strip()
             self._connection.finish()
             raise ReplicationFailed(text)
+        apply_tcp_defaults(self._connection, never_waits_long=True)  # it only sends short messages
         self._connection.nonblocking = 1
         self._decoder: PgOutputDecoder | None = None
         self._creating = False
@@ -120,9 +118,10 @@ class ReplicationConnection:
         kind = "" if keeps else "TEMPORARY "
         options = "SNAPSHOT 'use'" + (", FAILOVER" if keeps and self._connection.server_version >= FAILOVER_MIN else "")
         plain = self._connection.server_version < OPTIONS_MIN
+        pid = self._connection.backend_pid
         self._creating = True
         self.send(
-            ending_with_client(self._connection.backend_pid),
+            f"{watching_client(self._connection, pid)}; {ending_with_client(pid)}",
             "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ",
             f'CREATE_REPLICATION_SLOT "{slot}" {kind}LOGICAL pgoutput {"USE_SNAPSHOT" if plain else f"({options})"}',
             "SELECT pg_current_snapshot()",
