@@ -1,7 +1,8 @@
 """Checks whether a child process can reach its servers, and whether its loops are stuck. Runs only with a metrics port.
 
 A loop may stall because it waits for a server, and then a restart would not help. So a separate thread checks the servers, and
-a loop counts as stuck only while all of them answer.
+a loop counts as stuck only while all of them answer. A single connection can die while its server is well, so a server counts
+as unreachable only if a new connection fails too.
 """
 
 from __future__ import annotations
@@ -10,9 +11,12 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
+from functools import partial
+from typing import Protocol
 
 from bothends.brokers import open_broker
+from bothends.brokers.client_thread import ClientThreadPool
 from bothends.brokers.contract import Broker
 from bothends.core.thread_context import empty_context
 from bothends.errors import hint
@@ -25,6 +29,72 @@ LOOKS = 6
 """How often servers and loops are checked within ``stuck_s``."""
 _PING_S = 2.0
 _log = logs.get("probes")
+
+
+class _ProbeClient(Protocol):
+    def ask(self) -> str | None:
+        """Raises if the server gives no answer, and may return another problem."""
+
+    def close(self) -> None: ...
+
+
+class _DatabaseProbeClient:
+    """Checks a database's tables. It connects when it is first asked, and again after an error."""
+
+    def __init__(self, store: Store, connect: ConnectionFactory) -> None:
+        self._store, self._connect = store, connect
+        self._connection: Connection | None = None
+
+    def ask(self) -> str | None:
+        self._connection = self._connection or self._connect(name="bothends probe")
+        try:
+            tables = schema.shape(self._store, connection=self._connection)
+        except Exception:
+            self.close()
+            raise
+        if tables.refusal():
+            return hint("has incompatible tables; see `bothends schema status`")
+        return hint("needs `bothends schema apply`") if tables.problem() else None
+
+    def close(self) -> None:
+        connection, self._connection = self._connection, None
+        if connection is not None:
+            connection.close()
+
+
+class _BrokerProbeClient:
+    """Pings a broker, with a client of its own unless a ``shared`` one is given."""
+
+    def __init__(self, url: str, shared: Broker | None = None) -> None:
+        self._broker, self._is_shared = shared or open_broker(url), shared is not None
+
+    def ask(self) -> None:
+        self._broker.ping(_PING_S)
+
+    def close(self) -> None:
+        if not self._is_shared:
+            self._broker.close()
+
+
+class _ServerCheck:
+    """Asks a server with the ``usual`` client, and with a ``new`` one if that fails or is slow. The usual client has a thread
+    of its own, since it may wait for ever on a dead connection."""
+
+    def __init__(self, name: str, usual: Callable[[], _ProbeClient], new: Callable[[], _ProbeClient]) -> None:
+        self._name, self._new = name, new
+        self._usual = ClientThreadPool(usual, 1, "probe", lambda: None)
+
+    def ask(self) -> str | None:
+        if self._usual.free():
+            try:
+                return self._usual.submit(lambda client: client.ask()).result(_PING_S)
+            except Exception as error:
+                _log.debug("probe_failed", server=self._name, error=error, effect="a new connection is tried")
+        with closing(self._new()) as client:
+            return client.ask()
+
+    def close(self) -> None:
+        self._usual.close(_PING_S)
 
 
 class HealthProbes:
@@ -45,35 +115,19 @@ class HealthProbes:
         self._closing = ExitStack()
 
     def database(self, service: str, store: Store, connect: ConnectionFactory | None = None) -> None:
-        connections: list[Connection] = []
-
-        def drop() -> None:
-            while connections:
-                connections.pop().close()
-
-        def ask() -> str | None:
-            if not connections:
-                connections.append((connect or store.connect)(name="bothends probe"))
-            try:
-                tables = schema.shape(store, connection=connections[0])
-            except Exception:
-                drop()
-                raise
-            if tables.refusal():
-                return hint("has incompatible tables; see `bothends schema status`")
-            return hint("needs `bothends schema apply`") if tables.problem() else None
-
-        self.servers[f"the database of {service}"] = ask
-        self._closing.callback(drop)
+        """Adds a health check for a database. ``connect`` may lend it a connection that it shares with others."""
+        usual = partial(_DatabaseProbeClient, store, connect or store.connect)
+        self._add_server(f"the database of {service}", usual, partial(_DatabaseProbeClient, store, store.connect))
 
     def broker(self, service: str, url: str, shared: Broker | None = None) -> None:
         """Adds a health check for the broker at ``url``. It opens a client of its own, unless a ``shared`` one is given."""
         if url not in self._urls:
             self._urls.add(url)
-            broker = shared or open_broker(url)
-            self.servers[f"the broker of {service}"] = lambda: broker.ping(_PING_S)
-            if shared is None:
-                self._closing.callback(broker.close)
+            new = partial(_BrokerProbeClient, url)
+            self._add_server(f"the broker of {service}", partial(new, shared), new)
+
+    def _add_server(self, name: str, usual: Callable[[], _ProbeClient], new: Callable[[], _ProbeClient]) -> None:
+        self.servers[name] = self._closing.enter_context(closing(_ServerCheck(name, usual, new))).ask
 
     def event_loop(self, loop: asyncio.AbstractEventLoop) -> None:
         """Adds a health check for the event loop of the asynchronous handlers. A handler that blocks the loop stops all of
@@ -90,7 +144,7 @@ class HealthProbes:
 
     def away(self) -> list[str]:
         asking = self._asking
-        silent = asking is not None and time.monotonic() - asking[1] > _PING_S
+        silent = asking is not None and time.monotonic() - asking[1] > 2 * _PING_S  # one for each client
         return list(dict.fromkeys([*self._away, f"{asking[0]} is not responding"])) if asking and silent else self._away
 
     def look(self) -> None:
