@@ -41,7 +41,12 @@ def test_a_task_that_calls_sys_exit_fails_its_handler_and_the_worker_is_restarte
 
 
 def test_a_worker_that_exits_with_status_2_is_restarted(project):  # noqa: F811
-    started = start(project, "def run(order, ctx):\n    if not Path('left').exists():\n        Path('left').touch(), os._exit(2)")
+    handler = """def run(order, ctx):
+    if not Path("left").exists():
+        Path("left").touch()
+        os._exit(2)
+"""
+    started = start(project, handler)
     started.ready(3)
     assert [line["how"] for line in started.lines("child_died")] == ["exit 2"]
 
