@@ -62,6 +62,7 @@ FINDINGS = {
     "publication_missing": "relay_polls",
     "publish_failed": "outbox_late",
     "refused": "refused worker_cut_off topic_unavailable",
+    "relay_handed_over": "relay_trouble",
     "session_lost": "topic_lost",
     "slot_missing": "no_relay",
     "slot_not_dropped": "slot",

@@ -78,6 +78,9 @@ def _print_outbox(outbox: OutboxStatus) -> None:
         f"{_outbox_drained(outbox)}; {amount(len(outbox['relays']), 'relay')}"
     )
     _print_sources(outbox)
+    for relay in outbox["relays"]:
+        if relay["state"] != "ok":
+            say(f"  relay {relay['name']} is {relay['state']}: {relay['detail']}")
     for trouble in outbox["troubles"]:
         say(f"  {trouble['what']}")
     table(

@@ -171,20 +171,29 @@ class ServerErrorHealthReporter:
         if refused:
             self.count += 1
             self._url = url
-        if refused and time.monotonic() >= self._renew_at:
-            self._renew_at = time.monotonic() + RENEW_S
             trouble = HealthProblem(
                 "refused",
                 f"{mask(url)} refuses {self._who}: {safe_error_text(error)}",
                 "see `refused` in the log, and remove the cause; the operation is retried, and nothing is lost meanwhile",
             )
-            self._write(note(self._store.admin, self._place, self._reporter, trouble))
+            self.report(trouble)
 
     def succeeded(self) -> None:
         if self.count:
             self.count = 0
-            self._renew_at = 0.0
             outages.back(self._url, self._user)
+            self.withdraw()
+
+    def report(self, trouble: HealthProblem) -> None:
+        """Stores a problem for ``health``, at most every ``RENEW_S`` seconds. Call it for as long as the problem lasts."""
+        if time.monotonic() >= self._renew_at:
+            self._renew_at = time.monotonic() + RENEW_S
+            self._write(note(self._store.admin, self._place, self._reporter, trouble))
+
+    def withdraw(self) -> None:
+        """Deletes the stored problem, if there is one."""
+        if self._renew_at:
+            self._renew_at = 0.0
             self._write(clear(self._store.admin, self._place, self._reporter))
 
     def _write(self, steps: Steps[None]) -> None:

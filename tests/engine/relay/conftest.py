@@ -84,12 +84,13 @@ class Stopping(threading.Event):
 class Running:
     """One relay in a thread of its own, simulated or real."""
 
-    def __init__(self, rig: Rig, settings: RelaySettings, name: str) -> None:
+    def __init__(self, rig: Rig, settings: RelaySettings, name: str, broker: Unruly) -> None:
+        self.broker = broker
         self.events: list[object] = []
         self._rig = rig
         self._address = database_of(rig.store.url, rig.store.schema), settings.runtime_dir
         store: Any = SimulatedStore(rig.store, rig.stage.simulation) if rig.stage else rig.store
-        self.relay = Relay(store, rig.broker, name=name, settings=settings, observe=self.events.append, hooks=relay_hooks)
+        self.relay = Relay(store, broker, name=name, settings=settings, observe=self.events.append, hooks=relay_hooks)
         self.stopping, self.ready = Stopping(), threading.Event()
         self.error: BaseException | None = None
         if rig.stage:
@@ -187,11 +188,11 @@ class Rig:
         earlier = ":seconds" if self.sqlite else "make_interval(secs => :seconds)"
         self.sql(f"update {self.table('delayed')} set deliver_at = deliver_at - {earlier} returning seq", seconds=NEVER_S)
 
-    def start(self, *, publish: Retry = QUICK, name: str = "relay", **settings: Any) -> Running:
+    def start(self, *, publish: Retry = QUICK, name: str = "relay", broker: Unruly | None = None, **settings: Any) -> Running:
         values: dict[str, Any] = {"publish": publish, "batch_max": 100, "poll_idle_s": 0.01, "source": self.source}
         if not self.stage:
             values |= {"lease_s": NEVER_S, "silence_s": NEVER_S, "renew_s": 0.1}
-        started = Running(self, RelaySettings(**values | settings), name)
+        started = Running(self, RelaySettings(**values | settings), name, broker or self.broker)
         self.running.append(started)
         return started
 
@@ -248,10 +249,10 @@ class Rig:
 
     def close(self) -> None:
         """Stops the relays, with the broker back, and raises the first error that one has ended with."""
-        self.broker.down.clear()
-        self.broker.silent.clear()
         ending, self.running = self.running, []
         for each in ending:
+            each.broker.down.clear()
+            each.broker.silent.clear()
             each.ask_to_stop()
         try:
             until(lambda: not any(each.thread.is_alive() for each in ending), meanwhile=self._go_on)

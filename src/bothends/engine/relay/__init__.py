@@ -12,7 +12,7 @@ from functools import partial
 from bothends.base.system.processes import this_process
 from bothends.base.system.wakeup import RelayWakeUpSocket, database_of
 from bothends.brokers.contract import Broker
-from bothends.core.backoff import Backoff
+from bothends.core.backoff import Backoff, BrokerCircuitBreaker
 from bothends.engine.relay.broker_receipts import BrokerReceiptRecorder
 from bothends.engine.relay.events import Observe, PublishingPausedNotice, RelayDatabaseUnavailable, RelayLeaseLostNotice
 from bothends.engine.relay.hooks import RelayFeatureHooks
@@ -30,7 +30,7 @@ from bothends.stores.restores import DatabaseRestoreRecord
 from bothends.stores.second_broker import mark_for_relay, split_mark
 from bothends.stores.steps import SqlExecutor, run
 from bothends.stores.transactions import in_transaction
-from bothends.stores.troubles import OUTBOX, ServerErrorHealthReporter, clear_stops, note_stop
+from bothends.stores.troubles import OUTBOX, HealthProblem, ServerErrorHealthReporter, clear_stops, note_stop, safe_error_text
 from bothends.telemetry import logs, outages
 
 _log = logs.get("relay")
@@ -63,6 +63,8 @@ class Relay:
         self._settings = settings or RelaySettings()
         self._receipts = BrokerReceiptRecorder(store, broker)
         self._refusals = ServerErrorHealthReporter(store, OUTBOX, name, "a relay")
+        self._cut_off = ServerErrorHealthReporter(store, OUTBOX, name, "a relay")
+        """Reports that the broker does not answer while this relay has no registration that could show it."""
         self._previous_id: int | None = None
         """The id of this relay's last registration. None if that registration ended with a clean shutdown."""
         self._has_registered = False
@@ -87,6 +89,7 @@ class Relay:
             raise
         finally:
             wake_up.close()
+            self._cut_off.withdraw()
 
     def _publish_until_stopped(
         self, stop: threading.Event, stop_timeout_s: float, wake_up: RelayWakeUpSocket, ready: threading.Event | None = None
@@ -122,6 +125,10 @@ class Relay:
         pause_s = _FAILURE_BACKOFF.after(failures, random.random())
         self._refusals.failed(self._broker.url if isinstance(problem, PublishError) else self._store.url, problem)
         if isinstance(problem, PublishError):
+            if not problem.lasts:
+                what = f"relay {self._name} cannot reach the broker: {safe_error_text(problem)}"
+                fix = "check that the broker is running and reachable from that relay's host; the relay retries automatically"
+                self._cut_off.report(HealthProblem("relay_trouble", what, fix))
             self._observe(PublishingPausedNotice(problem.reason, failures))
         else:
             self._observe(RelayDatabaseUnavailable(type(problem).__name__, pause_s))
@@ -140,29 +147,34 @@ class Relay:
             self._check_tables(connection)
             self._rewind_cursors_if_restored(steps, connection)
             self._check_broker_identity(steps, connection)
+            self._cut_off.withdraw()
             run(clear_stops(self._store.admin, OUTBOX), connection)
             executor = steps.executor(connection)
             latest_restores = self._load_restores(steps.executor(connection))
-            relay_id = self._register(steps, executor, source="standby" if reads_log else "poll")
-            lease = LeasedRelayLoop(
-                self._store,
-                steps,
-                executor,
-                self._broker,
-                self._settings,
-                self._name,
-                wake_up,
-                self._observe,
-                relay_id,
-                replicate,
-                self._receipts,
-                self._refusals,
-                latest_restores,
-                self._make_hooks,
-            )
-            self._has_registered = True
-            outages.back(self._store.url, self._name)
-            lease.serve(stop, ready, stop_timeout_s, self._count_iteration)
+            outage: BrokerCircuitBreaker | None = None
+            # After a handover, the relay registers as a standby without asking the broker for its identity again.
+            while lease is None or outage is not None:
+                relay_id = self._register(steps, executor, source="standby" if reads_log or outage else "poll")
+                lease = LeasedRelayLoop(
+                    self._store,
+                    steps,
+                    executor,
+                    self._broker,
+                    self._settings,
+                    self._name,
+                    wake_up,
+                    self._observe,
+                    relay_id,
+                    replicate,
+                    self._receipts,
+                    self._refusals,
+                    latest_restores,
+                    self._make_hooks,
+                    outage,
+                )
+                self._has_registered = True
+                outages.back(self._store.url, self._name)
+                outage = lease.serve(stop, ready, stop_timeout_s, self._count_iteration)
             self._previous_id = None
         except BaseException:
             if lease is not None:

@@ -1,6 +1,6 @@
 """Runs a relay's main loop under one lease: renews the lease, shares the lanes with other relays, and reacts to failures.
 
-When the lease is lost, ``Relay`` registers again and creates a new ``LeasedRelayLoop``.
+When the lease is lost, or the relay hands its work over, ``Relay`` registers again and creates a new ``LeasedRelayLoop``.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from bothends.engine.relay.events import (
     RelayStopped,
 )
 from bothends.engine.relay.frozen_workers import FrozenSessionKiller
+from bothends.engine.relay.handover import REACHES_BROKER, STANDBY_REASON, RelayHandover
 from bothends.engine.relay.hooks import RelayFeatureHooks
 from bothends.engine.relay.pipeline import PublishPipeline, RelayFencedOff
 from bothends.engine.relay.records import LANE, NOT_SENT, TOPIC, OutboxRowBatch
@@ -61,7 +62,8 @@ _SILENCE_TOPICS_MAX = 20
 
 class LeasedRelayLoop:
     """The main loop of a relay for as long as one registration, with the id ``me``, keeps its lease. ``replicate`` opens a
-    connection to the write-ahead log, and is None if the relay only polls."""
+    connection to the write-ahead log, and is None if the relay only polls. ``outage`` is what ``serve`` has returned for the
+    previous registration."""
 
     def __init__(
         self,
@@ -79,6 +81,7 @@ class LeasedRelayLoop:
         refusals: ServerErrorHealthReporter,
         restores: Sequence[DatabaseRestoreRecord],
         make_hooks: MakeHooks,
+        outage: BrokerCircuitBreaker | None,
     ) -> None:
         self._steps = steps
         self._executor = executor
@@ -87,7 +90,7 @@ class LeasedRelayLoop:
         self._settings = settings
         self._wake_up = wake_up
         self._observe = observe
-        self._breaker = BrokerCircuitBreaker()
+        self._breaker = outage or BrokerCircuitBreaker()
         self._linger = RelayLingerPolicy(settings.batch_max)
         self._may_linger = isinstance(broker, BrokerWithFailoverCheck)
         """Whether the relay may wait briefly to collect fuller pages. That pays off only if the broker is a database server:
@@ -100,6 +103,7 @@ class LeasedRelayLoop:
         self._run = self._pipeline.run
         self._pipeline.restores = restores
         self._retries = HeldEventPublisher(self._pipeline, observe)
+        self._handover = RelayHandover(self._pipeline, stands_by=outage is not None)
         self._frozen_workers = FrozenSessionKiller(store.sessions, store.admin, self._run, settings.lease_s)
         self._pipeline.hooks = make_hooks(store, self._pipeline)
         self._schedule = self._pipeline.hooks.schedule
@@ -126,24 +130,32 @@ class LeasedRelayLoop:
 
     def serve(
         self, stop: threading.Event, ready: threading.Event, stop_timeout_s: float, count_iteration: Callable[[], None]
-    ) -> None:
+    ) -> BrokerCircuitBreaker | None:
         """Publishes until ``stop`` is set, then waits up to ``stop_timeout_s`` for the broker's confirmations and deregisters.
-        Raises RelayFencedOff when the lease is lost, and errors of the database driver."""
+        Also deregisters to hand its work over to relays that reach the broker, and then returns its open circuit breaker.
+
+        Raises RelayFencedOff when the lease is lost, and errors of the database driver.
+        """
         deadline: float | None = None
         while True:
             now = time.monotonic()
             if now >= self._next_renewal_at:
-                self._renew_lease_and_rebalance(now)
+                survey = self._renew_lease_and_rebalance(now)
                 ready.set()
                 count_iteration()
+                self._compare_broker_access(now, survey)
             if stop.is_set():
                 deadline = now + stop_timeout_s if deadline is None else deadline
                 drained = not self._pipeline.window and not self._retries.rows_in_flight
                 # Stop when everything is confirmed or the timeout is over. Also stop if the broker is down and nothing is
                 # pending, because no further confirmation can arrive.
                 if drained or now >= deadline or (self._breaker.open and not self._pipeline.pending_count()):
-                    self._stop_and_deregister(drained)
-                    return
+                    self._deregister()
+                    self._observe(RelayStopped(self.me, drained))
+                    return None
+            elif self._handover.is_due:
+                self._hand_over()
+                return self._breaker
             self._do_iteration(now, stopping=stop.is_set())
 
     def _do_iteration(self, now: float, *, stopping: bool) -> None:
@@ -232,14 +244,13 @@ class LeasedRelayLoop:
             self._observe(RecordsPublished(records, tuple(self._pipeline.published_by_topic.items())))
             self._pipeline.published_by_topic.clear()
 
-    def _stop_and_deregister(self, drained: bool) -> None:
+    def _deregister(self) -> None:
         self._report_published()
         self._retries.abandon()
         self._source.stop()
         self._pipeline.close(0.5)
         self._run(self._receipts.store_latest(last=True))
         self._run(self._steps.leases.leave(self.me))
-        self._observe(RelayStopped(self.me, drained))
 
     def abandon(self) -> None:
         """Closes the publishers and the event source without waiting. Call it when the registration or the database connection
@@ -250,9 +261,10 @@ class LeasedRelayLoop:
 
     # Lease and lanes
 
-    def _renew_lease_and_rebalance(self, now: float) -> None:
+    def _renew_lease_and_rebalance(self, now: float) -> RelayLeaseRenewalResult:
         """Renews the lease, does the periodic maintenance, and takes or gives up lanes until this relay has its fair share."""
-        self._source.before_renewal(now)
+        if not self._handover.stands_by:
+            self._source.before_renewal(now)
         stored_source = self._stored_source
         survey = self._renew_lease(now)
         self._next_renewal_at = now + self._settings.renew_s
@@ -264,7 +276,7 @@ class LeasedRelayLoop:
         shares = None if self._deregister_dead_relays(survey.others) or stored_source != self._stored_source else survey.shares
         self._frozen_workers.end_frozen_sessions(now)
         self._watch_unused_slot(now)
-        stands_by = self._source.name == "standby"
+        stands_by = self._stored_source == "standby"
         live, free = shares or self._run(self._steps.leases.expire())
         if self._source.needs_all_lanes:
             live = 1
@@ -285,16 +297,13 @@ class LeasedRelayLoop:
         if now >= self._next_rotation_at:
             self._next_rotation_at = now + _ROTATE_S
             self._run(self._steps.rows.free())
+        return survey
 
     def _renew_lease(self, now: float) -> RelayLeaseRenewalResult:
         settings = self._settings
-        unavailable = self._pipeline.unavailable_topics
-        detail = ""
-        if self._breaker.open:
-            detail = self._breaker.reason
-        elif unavailable:
-            reasons = [f"{topic} ({unavailable[topic].reason})" for topic in sorted(unavailable)[:10]]
-            detail = "topics unavailable: " + "; ".join(reasons)
+        source, reason = self._source.name, self._source.fallback_reason
+        if self._handover.stands_by:
+            source, reason = "standby", STANDBY_REASON
         look_back_s = self._schedule.look_back_s(now)
         survey = self._run(
             self._steps.leases.renew_and_survey(
@@ -302,18 +311,30 @@ class LeasedRelayLoop:
                 look_back_s,
                 lease_s=settings.lease_s,
                 state="paused" if self._breaker.open else "ok",
-                detail=detail[:500],
+                detail=self._describe_state()[:500],
                 wants=settings.source,
-                source=self._source.name,
-                reason=self._source.fallback_reason,
+                source=source,
+                reason=reason,
             )
         )
         if survey is None:
             raise RelayFencedOff
         self._schedule.note_renewal(look_back_s, survey)
         self._renewed_at = now
-        self._stored_source = self._source.name
+        self._stored_source = source
         return survey
+
+    def _describe_state(self) -> str:
+        """Returns the ``detail`` of this relay's registration, which operators and other relays read."""
+        if self._handover.stands_by:
+            return f"it cannot reach the broker, and has handed its work over to other relays ({self._breaker.reason})"
+        if self._breaker.open:
+            return self._breaker.reason
+        parts = [REACHES_BROKER] if self._handover.reaches_broker else []
+        if unavailable := self._pipeline.unavailable_topics:
+            reasons = [f"{topic} ({unavailable[topic].reason})" for topic in sorted(unavailable)[:10]]
+            parts.append("topics unavailable: " + "; ".join(reasons))
+        return "; ".join(parts)
 
     def _renew_lease_if_due(self) -> None:
         """Renews the lease if that is due. Must be called in every wait outside the main loop, so that the lease does not
@@ -352,6 +373,29 @@ class LeasedRelayLoop:
         self._leaving_lanes = 0
         self._leaving_batches = []
         self._observe(RelayLaneOwnershipNotice(self.me, self._pipeline.fetcher.lanes.bit_count()))
+
+    # Handing over
+
+    def _compare_broker_access(self, now: float, survey: RelayLeaseRenewalResult) -> None:
+        if self._breaker.open:
+            self._handover.watch_others(now)
+            return
+        error = self._handover.ping_for_others(now, others_are_paused=survey.has_paused)
+        # A relay that has lanes notices an outage when it publishes, and one slow ping must not interrupt it.
+        if error is not None and not self._pipeline.fetcher.lanes:
+            self._pause_for_broker_failure(error)
+
+    def _hand_over(self) -> None:
+        """Ends the registration without waiting for the records in flight, as a stop does after its timeout. The next relay
+        sends these again from the stored cursors, so any that still arrive are duplicates."""
+        self._deregister()
+        _log.warning(
+            "relay_handed_over",
+            relay=self.me,
+            error=self._breaker.reason,
+            effect="this relay stands by, and relays that reach the broker publish its events",
+            do="check this host's route to the broker, and its broker_url",
+        )
 
     # Failures
 
@@ -394,16 +438,24 @@ class LeasedRelayLoop:
     def _resume_if_broker_answers(self, now: float) -> None:
         if not self._breaker.due(now):
             return
-        try:
-            self._broker.ping(BROKER_TIMEOUT_S)
-        except PublishError as error:
+        if error := self._ping():
             self._pause_for_broker_failure(error)
+            self._handover.note_failed_probe(now)
             return
+        self._handover.note_answered_probe()
         outages.back(self._broker.url, self._name)
         self._breaker.close()
         self._pipeline.last_report_at = time.monotonic()
         self._source.request_fetch()
         self._observe(PublishingResumed())
+
+    def _ping(self) -> PublishError | None:
+        self._renew_lease_if_due()
+        try:
+            self._broker.ping(BROKER_TIMEOUT_S)
+        except PublishError as error:
+            return error
+        return None
 
     def _diagnose_silent_publisher(self, now: float) -> None:
         """Finds out why the publisher confirms nothing: because of the broker, a topic, or the publisher itself."""
@@ -411,9 +463,7 @@ class LeasedRelayLoop:
         silent_s = now - pipeline.last_report_at
         if not pipeline.pending_count() or silent_s < min(BROKER_TIMEOUT_S, self._settings.silence_s):
             return
-        try:
-            self._broker.ping(BROKER_TIMEOUT_S)
-        except PublishError as error:
+        if error := self._ping():
             self._retries.broker_error = error
             return
         if silent_s >= self._settings.silence_s:

@@ -314,6 +314,9 @@ class PublishPipeline:
     def collect_reports(self, timeout_s: float) -> bool:
         """Reads the publisher's reports, and records finished batches in order. Returns whether it has recorded any."""
         if self._publisher is not None:
+            # If packets are dropped, a client may wait for seconds whatever the timeout, and two waits would outlast the lease.
+            if self.window:
+                self._renew_lease()
             self.sent_since_last_wait = self.sent_since_last_wait and not timeout_s
             self._apply_publisher_reports(self._publisher.poll(timeout_s))
             self.failure = self.failure or self._publisher.broken()

@@ -13,6 +13,7 @@ from bothends.stores.timers.timer_rows import EVER_S, PROBE, due_in_s
 
 OTHERS_MAX = 256
 _OTHERS = f"select id, process from {{s}}.relays where id <> :me and process <> '' order by id limit {OTHERS_MAX}"
+HAS_PAUSED = "exists (select 1 from {s}.relays where id <> :me and state = 'paused')"
 
 
 def broker_stamp(url: str, cluster_id: str) -> str:
@@ -34,6 +35,16 @@ class RelayLeaseRenewalResult(NamedTuple):
     lease period."""
     timer_in_s: float | None = None
     """Seconds until the first timer that is due within a lease period, as ``TimerSteps.probe`` would return them."""
+    has_paused: bool = False
+    """Whether another relay's state is ``paused``. Without this, no relay hands its work over to this one."""
+
+
+class ShownRelayState(NamedTuple):
+    """What a relay has stored about itself at its latest renewal: see ``RelayLeaseSteps.renew``."""
+
+    state: str
+    detail: str
+    source: str
 
 
 class RelayLeaseSteps(ABC):
@@ -97,6 +108,11 @@ class RelayLeaseSteps(ABC):
         result = yield self._texts.sql(_OTHERS, me=me)
         return [(id, process) for id, process in result.rows]
 
+    def states(self, me: int) -> Steps[list[ShownRelayState]]:
+        """Returns the states of up to 256 relays other than ``me``."""
+        query = f"select state, detail, source from {{s}}.relays where id <> :me order by id limit {OTHERS_MAX}"
+        return [ShownRelayState(*row) for row in (yield self._texts.sql(query, me=me)).rows]
+
     def renew(
         self,
         me: int,
@@ -111,9 +127,9 @@ class RelayLeaseSteps(ABC):
         """Extends the lease of relay ``me`` to ``lease_s`` seconds from now. Returns False if the registration has ended: its
         lanes then belong to other relays. Safe to repeat.
 
-        The other arguments are shown to operators: ``state`` (ok, paused) with its ``detail``, the source that the relay was
-        told to read (``wants``), the one that it reads (``source``: poll, wal, message or standby), and the ``reason`` if they
-        differ.
+        The other arguments are shown to operators and other relays: ``state`` (ok, paused) with its ``detail``, the source that
+        the relay was told to read (``wants``), the one that it reads (``source``: poll, wal, message or standby), and the
+        ``reason`` if they differ. A standby wants no lanes.
         """
         done = yield Sql(
             self._renew,
@@ -138,10 +154,12 @@ class RelayLeaseSteps(ABC):
         sends."""
         if not (yield from self.renew(me, **renewal)):
             return None
-        query = f"select {PROBE}, o.id, o.process from (select 1) one left join ({_OTHERS}) o on true order by o.id"
+        query = (
+            f"select {PROBE}, {HAS_PAUSED}, o.id, o.process from (select 1) one left join ({_OTHERS}) o on true order by o.id"
+        )
         result = yield self._texts.sql(query, me=me, back_s=float(timers_back_s), ahead_s=float(renewal["lease_s"]))
-        others = [(id, process) for _, id, process in result.rows if id is not None]
-        return RelayLeaseRenewalResult(others, timer_in_s=due_in_s(result.rows[0][0]))
+        others = [(id, process) for *_, id, process in result.rows if id is not None]
+        return RelayLeaseRenewalResult(others, timer_in_s=due_in_s(result.rows[0][0]), has_paused=bool(result.rows[0][1]))
 
     @abstractmethod
     def expire(self) -> Steps[tuple[int, int]]:

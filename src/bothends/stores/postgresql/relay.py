@@ -20,7 +20,7 @@ from psycopg.types.string import ByteaBinaryLoader
 from bothends.core.relay_rules import OutboxCursor, lanes_of
 from bothends.stores import meta, restores
 from bothends.stores.common.held import HeldEventSteps
-from bothends.stores.common.leases import OTHERS_MAX, RelayLeaseRenewalResult, RelayLeaseSteps
+from bothends.stores.common.leases import HAS_PAUSED, OTHERS_MAX, RelayLeaseRenewalResult, RelayLeaseSteps
 from bothends.stores.connection import Connection
 from bothends.stores.contract import RelaySteps
 from bothends.stores.postgresql import moved_outbox
@@ -53,7 +53,7 @@ _SURVEY = f"""
            (select seq from {{s}}.held where not passed order by lane, topic limit 1) is not null
            or (select seq from {{s}}.held where owner_request is not null order by seq limit 1) is not null
            or coalesce((select deliver_at from {{s}}.delayed order by deliver_at limit 1) < {{in:lease_s}}, false),
-           {PROBE}, o.id, o.process
+           {PROBE}, {HAS_PAUSED}, o.id, o.process
     from (select) one left join (
         select id, process from {{s}}.relays where id <> :me and process <> '' order by id limit {OTHERS_MAX}) o on true
     order by o.id"""
@@ -184,10 +184,10 @@ class PostgresqlRelayLeases(RelayLeaseSteps):
         lease_s = float(renewal["lease_s"])
         times = {"lease_s": lease_s, "back_s": float(timers_back_s), "ahead_s": lease_s}
         rows = (yield Sql(self._survey, {"me": me, **renewal, **times})).rows
-        renewed, has_ended, live, free, has_aside, timer_age_s, *_ = rows[0]
+        renewed, has_ended, live, free, has_aside, timer_age_s, has_paused, *_ = rows[0]
         others = [(id, process) for *_, id, process in rows if id is not None]
         shares = None if has_ended else (int(live), int(free))
-        return RelayLeaseRenewalResult(others, shares, has_aside, due_in_s(timer_age_s)) if renewed else None
+        return RelayLeaseRenewalResult(others, shares, has_aside, due_in_s(timer_age_s), has_paused) if renewed else None
 
     def expire(self) -> Steps[tuple[int, int]]:
         yield self._admin.change(

@@ -97,7 +97,8 @@ class SqliteRelayLeases(RelayLeaseSteps):
                 ],
             )
         result = yield Sql(
-            "select (select count(*) from bothends_relays), (select count(*) from bothends_relay_lanes where relay is null)"
+            "select (select count(*) from bothends_relays where source <> 'standby'), "
+            "(select count(*) from bothends_relay_lanes where relay is null)"
         )
         live, free = result.rows[0]
         return live, free

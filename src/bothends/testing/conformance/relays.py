@@ -288,6 +288,19 @@ class RelayLeaseConformance(StoreConformanceBase):
         second = relays(lanes=0)
         assert first.do(first.steps.leases.others(first.me)) == [(second.me, "here:1:1")]
 
+    def test_relays_see_that_one_is_paused(self, relays: Relays) -> None:
+        """Fails: a relay that cannot reach the broker keeps its lanes, or the other relays leave its share of them unused."""
+        paused = relays(lanes=0)
+        other = relays(lanes=0)
+        assert (survey := other.survey()) is not None
+        assert not survey.has_paused
+        leases = paused.steps.leases
+        assert paused.do(leases.renew(paused.me, lease_s=RELAY_LEASE_S, state="paused", detail="why", source="standby"))
+        assert (survey := other.survey()) is not None
+        assert survey.has_paused
+        assert (survey.shares or other.expire()) == (1, LANES)
+        assert other.do(leases.states(other.me)) == [("paused", "why", "standby")]
+
     @concerns()
     def test_a_renewal_hides_no_lease_that_is_over(self, work: Work, relays: Relays) -> None:
         """Fails: an idle relay never takes over from a dead relay, or keeps working after it was presumed dead."""
