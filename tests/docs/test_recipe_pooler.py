@@ -236,6 +236,9 @@ def test_the_numbers_hold_while_every_handler_and_web_request_is_blocked(example
     example.until(lambda: example.gate.execute(beating, [since]).fetchall() == [(WORKERS,)])
     assert example.blocked_on(1) == WORKERS * HANDLERS
     assert [process.get(9464, "/readyz") for process in relays + workers] == [200] * (RELAYS + WORKERS)
+    stored = "select value from bothends.meta where name like '%%handlers_wait_for_lock%%'"
+    [(warning,)] = until(lambda: example.database.query(stored))
+    assert f"an advisory lock, and is caused by PostgreSQL process {example.gate.info.backend_pid} (" in warning
 
     example.gate.execute("select pg_advisory_unlock_all()")
     expected = (added + ORDERS + WEB_CLIENTS) * CONSUMERS

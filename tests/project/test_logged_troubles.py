@@ -115,6 +115,7 @@ WARNINGS = {
     "deadlocks",
     "group_used_from_another_address",
     "handlers_wait_for_connections",
+    "handlers_wait_for_lock",
     "manifest_unreadable",
     "not_purged",
     "retry_mode_ignored",

@@ -426,3 +426,63 @@ def test_behind_a_pooler_a_frozen_worker_of_the_last_release_is_ended(desk, pool
     handler.begin()
     run(open_store(url).inbox.admit(1, [NewInboxEntry("s", "m", b"h")], lock_timeout_ms=None, lease_s=HANG_S), handler)
     assert desk.expire() == 1
+
+
+@pytest.fixture
+def ledger(desk):
+    """Returns a connection of the superuser, whose transaction may lock the table ``ledger``."""
+    desk.db.execute("create table if not exists ledger as select 1 as n; grant all on ledger to public")
+    return desk.stack.enter_context(closing(psycopg.connect(desk.url, application_name="alembic")))
+
+
+def is_waiting_for_a_lock(desk, pid):
+    return desk.db.execute("select 1 from pg_locks where pid = %s and waitstart is not null", [pid]).fetchone()
+
+
+def blocked(desk, statement, **options):
+    """Returns a new session, whose transaction waits for a lock in ``statement``."""
+    connection, session, pid = desk.opened(**options)
+    send(connection, statement)
+    desk.stack.callback(desk.db.execute, "select pg_terminate_backend(%s)", [pid])
+    until(lambda: is_waiting_for_a_lock(desk, pid))
+    return session
+
+
+@pytest.mark.parametrize(
+    ("statement", "locked"),
+    [
+        ("lock table ledger", "the table ledger"),
+        ("update ledger set n = 2", "a row of the table ledger"),
+        ("select pg_advisory_xact_lock(5)", "an advisory lock"),
+    ],
+)
+def test_a_role_without_further_rights_finds_the_holder_of_a_lock(desk, ledger, statement, locked):
+    role, pid = desk.role(), ledger.info.backend_pid
+    ledger.execute(statement)
+    sessions = [blocked(desk, statement, role=role) for _ in range(2)]
+    asking, running, _ = desk.opened(role, begin=False)
+    found = run(desk.steps.find_lock_wait([running, *sessions], 0.0), asking)
+    assert (sorted(found.sessions), found.locked) == (sorted(sessions), locked)
+    assert found.holder == f"PostgreSQL process {pid} (application 'alembic', role postgres)"
+    assert run(desk.steps.find_lock_wait([running], 0.0), asking) is None
+    assert run(desk.steps.find_lock_wait(sessions, 10 * HANG_S), asking) is None
+    desk.follow([found.how_to_end])
+    desk.ends(pid)
+
+
+@pytest.mark.needs("pgbouncer")
+def test_behind_a_pooler_the_transaction_that_a_migration_waits_for_is_named(desk, ledger, pooled):
+    url = pooled(desk.url, size=2)
+    ledger.execute("select from ledger")
+    blocked(desk, "lock table ledger")
+    session = blocked(desk, "select from ledger", url=url)
+    found = run(desk.steps.find_lock_wait([session], 0.0), desk.connect(url=url))
+    assert (found.sessions, found.locked) == ([session], "the table ledger")
+    assert f"process {ledger.info.backend_pid} (application 'alembic', role postgres, in a transaction for " in found.holder
+
+
+def test_a_role_that_may_not_read_the_locks_finds_no_wait(desk):
+    asking, session, _ = desk.opened(desk.role(), begin=False)
+    desk.db.execute("revoke select on pg_locks from public")
+    desk.stack.callback(desk.db.execute, "grant select on pg_locks to public")
+    assert run(desk.steps.find_lock_wait([session], 0.0), asking) is None

@@ -6,6 +6,9 @@ never waits.
 
 A loan may come without a connection, and its borrower then opens one. Connections of all kinds (for plain functions, for
 coroutines, for an ORM) share one count, so an idle one is closed to make room for another kind.
+
+A loan cannot be taken back, and a consumer that runs into a locked table fills all its loans before any of them looks slow. So
+the last connections under a limit are reserved in advance (``ConnectionAllocator._would_take_reserve``).
 """
 
 import enum
@@ -31,6 +34,11 @@ STARVED_S = 1.0
 """Seconds in which no shared connection has come back, after which a consumer that holds none gets an extra one."""
 IDLE_S = 30.0
 """Seconds after which an idle connection is closed, unless it is the last of its kind."""
+RESERVED_SHARE = 0.25
+"""The largest share of a connection limit that is reserved for other consumers."""
+SLOW_S, QUICK_LOANS = 5.0, 20
+"""A consumer is *slow* once it has kept a connection for ``SLOW_S`` seconds, and until it has ended ``QUICK_LOANS`` shorter
+loans in a row. One short loan proves nothing, because recording a timeout is quick too."""
 _HELD_S, _SWAP_S = 0.25, 0.375
 """Seconds by which a consumer's turn is delayed: ``_HELD_S`` for each connection that it holds, and ``_SWAP_S`` if a connection
 would have to be opened for it while one of another kind is idle. The second delay stops the kinds from closing each other's
@@ -97,6 +105,7 @@ class ConnectionLoan(Generic[L]):
     """The lent connection, or None if the borrower must open one."""
     idle_s: float = 0.0
     """For how long the connection was idle before this loan."""
+    lent_s: float = math.inf
 
 
 @dataclass(eq=False, slots=True)
@@ -124,9 +133,15 @@ class ConnectionAllocator(Generic[L]):
 
     def __init__(self, limits: ConnectionLoanCountLimits) -> None:
         self.budget = limits
+        self.consumer_count = 0
+        """How many consumers may ask for connections. The caller keeps it up to date."""
         self.granted: list[ConnectionLoan[L]] = []
         self.closing: list[L] = []
         self._accounts: dict[Hashable, _ConsumerConnectionLoans[L]] = {}
+        self._holders: set[Hashable] = set()
+        """The consumers that hold a connection."""
+        self._slow: dict[Hashable, int] = {}
+        """The slow consumers, each with the number of short loans after which it is no longer slow."""
         self._waiting = 0
         self._lent: set[ConnectionLoan[L]] = set()
         self._shared = 0
@@ -148,10 +163,16 @@ class ConnectionAllocator(Generic[L]):
         idle_connections = [idle.connection for idle in self._idle]
         return idle_connections + [loan.connection for loan in self._lent if loan.connection is not None]
 
-    def longest_wait_s(self, consumer: Hashable, now_s: float) -> float | None:
-        """Returns how long the consumer's oldest connection request has waited, or None if no request is waiting."""
-        queues = () if (account := self._accounts.get(consumer)) is None else account.waiting
-        return max((now_s - loans[0].asked_s for loans in queues if loans), default=None)
+    def longest_waits_s(self, now_s: float) -> dict[Hashable, float]:
+        """Returns how long the oldest connection request has waited, for each consumer that has one."""
+        return {
+            consumer: max(now_s - loans[0].asked_s for loans in account.waiting if loans)
+            for consumer, account in self._accounts.items()
+            if any(account.waiting)
+        }
+
+    def lent(self) -> list[ConnectionLoan[L]]:
+        return list(self._lent)
 
     # Borrowers
 
@@ -247,6 +268,12 @@ class ConnectionAllocator(Generic[L]):
         else:
             self._lent.remove(loan)
             account.holds -= 1
+            if not account.holds:
+                self._holders.remove(loan.consumer)
+            if now_s - loan.lent_s >= SLOW_S:
+                self._slow[loan.consumer] = QUICK_LOANS
+            elif loan.consumer in self._slow and (left := self._slow.pop(loan.consumer) - 1):
+                self._slow[loan.consumer] = left
             if loan.need is not ConnectionLoanPurpose.OWN:
                 self._shared = self._shared - 1
                 self._moved_s = now_s
@@ -257,7 +284,7 @@ class ConnectionAllocator(Generic[L]):
     def _grant(self, now_s: float) -> None:
         most = min(self.budget.most, self.ceiling)
         while self._waiting and len(self._lent) < most:
-            if (best := min(self._candidates(now_s), key=_turn_of, default=None)) is None:
+            if (best := min(self._candidates(most, now_s), key=_turn_of, default=None)) is None:
                 break
             self._lend(best[1], most, now_s)
         while self._idle and len(self) > most:
@@ -267,7 +294,7 @@ class ConnectionAllocator(Generic[L]):
                 break
             self._close(self._idle[0])
 
-    def _candidates(self, now_s: float) -> Iterator[tuple[float, ConnectionLoan[L]]]:
+    def _candidates(self, most: float, now_s: float) -> Iterator[tuple[float, ConnectionLoan[L]]]:
         """Yields each consumer's next waiting loan, if the budget allows it, with the time of its turn. The earliest turn is
         granted first."""
         idle_kinds = {idle.kind for idle in self._idle}
@@ -284,12 +311,32 @@ class ConnectionAllocator(Generic[L]):
                 is_starved = now_s - (loan.asked_s if idle_kinds else max(self._moved_s, loan.asked_s)) >= STARVED_S
                 if account.holds or self._shared >= self.budget.with_extras or not (is_starved or loan.kind in idle_kinds):
                     continue
+            if (account.holds or loan.consumer in self._slow) and self._would_take_reserve(loan, most):
+                continue
             needs_swap = bool(idle_kinds) and loan.kind not in idle_kinds
             delay_s = account.holds * _HELD_S or (-_BEGUN_S if loan.need is ConnectionLoanPurpose.FINISH else 0.0)
             swap_delay_s = _SWAP_S if needs_swap else 0.0
             # A turn counts from the consumer's last grant at the earliest. Otherwise a consumer that queued many requests at
             # once could have all of them served before another consumer's first.
             yield max(loan.asked_s, account.served_s) + delay_s + swap_delay_s, loan
+
+    def _would_take_reserve(self, loan: ConnectionLoan[L], most: float) -> bool:
+        """Returns whether a loan would leave too few connections for other consumers. Its consumer holds one, or is slow.
+
+        A further connection must leave one free for each consumer that holds any, but no more than ``RESERVED_SHARE`` of the
+        limit, and no more than there are consumers without one. So one busy consumer gives up at most one connection. A first
+        connection may come from that reserve, except that slow consumers together never hold all connections.
+        """
+        limit, used = most, len(self._lent)
+        if loan.need is not ConnectionLoanPurpose.OWN and self.budget.with_extras - self._shared < limit - used:
+            limit, used = self.budget.with_extras, self._shared
+        if (left := limit - used - 1) >= RESERVED_SHARE * limit:
+            return False
+        if loan.consumer in self._holders:
+            return left < min(len(self._holders), self.consumer_count - len(self._holders))
+        # A connection that a quick consumer holds will come back. If it did not count as free, quick consumers that keep the
+        # pool full would never leave this one a turn.
+        return left < 1 < limit and self._holders <= self._slow.keys() and len(self._slow) < self.consumer_count
 
     def _lend(self, loan: ConnectionLoan[L], most: float, now_s: float) -> None:
         account = self._accounts[loan.consumer]
@@ -304,7 +351,9 @@ class ConnectionAllocator(Generic[L]):
             # Only other kinds are idle, and the borrower's new connection would exceed the budget, so close the oldest.
             self._close(self._idle[0])
         loan.state = ConnectionLoanState.LENT
+        loan.lent_s = now_s
         self._lent.add(loan)
+        self._holders.add(loan.consumer)
         account.holds = account.holds + 1
         account.served_s = now_s
         if loan.need is not ConnectionLoanPurpose.OWN:

@@ -13,6 +13,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from bothends.core.connection_loans import (
     IDLE_S,
+    SLOW_S,
     STARVED_S,
     ConnectionAllocator,
     ConnectionLoan,
@@ -43,6 +44,7 @@ class Loans(RuleBasedStateMachine):
     )
     def begin(self, limits: ConnectionLoanCountLimits, slots: float) -> None:
         self.lending: ConnectionAllocator[Any] = ConnectionAllocator(limits)
+        self.lending.consumer_count = len(CONSUMERS)
         self.limits, self.slots, self.now_s = limits, slots, 0.0
         self.numbers = itertools.count()
         self.open: set[Any] = set()
@@ -58,6 +60,9 @@ class Loans(RuleBasedStateMachine):
             shared = [one for one in self.lent if one.need is not ConnectionLoanPurpose.OWN]
             if loan.need is not ConnectionLoanPurpose.OWN and len(shared) >= self.limits.shared:
                 assert loan.consumer not in [one.consumer for one in self.lent], "an extra one for a consumer that has one"
+            holders = {one.consumer for one in self.lent}
+            if loan.consumer in holders and len(holders) < len(CONSUMERS):
+                assert len(self.lent) + 1 < self.limits.most, "the last one for a consumer that has one"
             mine = [one for one in self.waiting if one.consumer == loan.consumer]
             assert loan.need == min(one.need for one in mine), "new work goes before work that has begun"
             self.waiting.remove(loan)
@@ -149,4 +154,10 @@ class Loans(RuleBasedStateMachine):
         assert self.lent or not self.waiting, "all wait, and nothing can come back"
         if self.waiting and not self.was_refused:
             shared = sum(loan.need is not ConnectionLoanPurpose.OWN for loan in self.lent)
-            assert shared >= self.limits.shared or len(self.lent) >= self.limits.most
+            free = min(self.limits.with_extras - shared, self.limits.most - len(self.lent))
+            holders = {loan.consumer for loan in self.lent}
+            if self.now_s < SLOW_S and any(loan.consumer not in holders for loan in self.waiting):
+                reserved = 0  # no consumer can be slow yet
+            else:
+                reserved = min(len(holders), len(CONSUMERS) - len(holders))
+            assert shared >= self.limits.shared or free <= reserved

@@ -28,6 +28,7 @@ from bothends.stores import Store, open_store, warnings
 from bothends.stores.postgresql.connection import PostgresqlAsyncConnection
 from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.steps import Sql
+from bothends.stores.troubles import HealthProblem
 from tests.engine.worker.conftest import LEASE_S, TOPIC, Booked, Desk
 from tests.engine.worker.working import Run, fast_time, join, publish, real_time, time_out
 from tests.waiting import HANG_S, until
@@ -66,7 +67,7 @@ class Process:
         return gate
 
     def is_waiting(self, desk: Desk) -> bool:
-        return self.host.lender.longest_wait_s(desk.consumer.name) is not None
+        return desk.consumer.name in self.host.lender.longest_waits_s()
 
 
 @contextmanager
@@ -126,6 +127,10 @@ def handled(desk: Desk) -> int:
     return len(desk.rows("id", "inbox"))
 
 
+def warnings_of(desk: Desk) -> list[HealthProblem]:
+    return [warning for place, warning in desk.run(warnings.lasting(desk.store.admin)) if place == desk.service.name]
+
+
 def test_many_consumers_share_eight_connections(process: Process, waits: Waits) -> None:
     desks = [process.consumer(waits.handle) for _ in range(5)]
     for desk in desks[:2]:
@@ -149,12 +154,67 @@ def test_a_given_concurrency_is_so_many_transactions_at_once(process: Process, w
 def test_the_setting_limits_all_and_health_names_it(process: Process, waits: Waits, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connection_loans, "STARVED_S", 0.0)
     monkeypatch.setattr(connection_waits, "LONG_S", 0.0)
-    wide, other = (process.consumer(waits.handle, concurrency=n, connections=3) for n in (12, None))
-    process.send(wide, 12)
+    desk = process.consumer(waits.handle, concurrency=12, connections=3)
+    process.send(desk, 12)
     until(lambda: len(waits.pids) == 3)
-    process.send(other, 1)
-    found = until(lambda: dict(other.run(warnings.lasting(other.store.admin))).get(other.consumer.name))
+    [found] = until(lambda: warnings_of(desk))
     assert (found.kind, "`connections`" in found.fix, len(waits.pids)) == ("handlers_wait_for_connections", True, 3)
+
+
+@pytest.mark.parametrize("is_async", [False, True], ids=["threads", "coroutines"])
+def test_a_locked_table_stops_only_the_consumers_that_use_it(process: Process, is_async: bool) -> None:
+    def plain(event: Any, ctx: Any) -> None:
+        ctx.connection.execute("select from stock")
+
+    async def coroutine(event: Any, ctx: Any) -> None:
+        await ctx.connection.execute("select from stock")
+
+    free, *blocked = (
+        process.consumer(one, connections=8) for one in [lambda event: None] + 3 * [coroutine if is_async else plain]
+    )
+    process.send(free, 1)
+    until(lambda: handled(free))  # the pool has read its limit
+    with psycopg.connect(process.store.url) as migration:
+        migration.execute("lock table stock")
+        for desk, share in zip(blocked, (4, 2, 1), strict=True):
+            process.send(desk, 5)
+            until(partial(has_settled, process, desk, share))
+            assert held_by(process, desk) == share
+        process.send(free, 5, first=1)
+        until(lambda: handled(free) == 6)
+    until(lambda: sum(map(handled, blocked)) == 15)
+
+
+def held_by(process: Process, desk: Desk) -> int:
+    with process.host.lock:
+        return sum(loan.consumer == desk.consumer.name for loan in process.host.lender._lending.lent())
+
+
+def has_settled(process: Process, desk: Desk, share: int) -> bool:
+    """Returns whether a blocked consumer has at least ``share`` connections, and has asked for all that it can use."""
+    held = held_by(process, desk)
+    return held == connection_loans.THREADS or (held >= share and process.is_waiting(desk))
+
+
+def test_one_warning_names_the_lock_for_all_consumers(
+    process: Process, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(connection_waits, "_SAMPLE_EVERY_S", 0.0)
+    monkeypatch.setattr(connection_waits, "LONG_S", HANG_S)
+    desks = [process.consumer(lambda event, ctx: ctx.connection.execute("select from stock"), connections=2) for _ in range(3)]
+    with psycopg.connect(process.store.url, application_name="alembic") as migration:
+        migration.execute("lock table stock")
+        for desk in desks:
+            process.send(desk, 2)
+        waiting = "select 1 from pg_locks where waitstart is not null and :pid = any(pg_blocking_pids(pid))"
+        until(lambda: len(desks[0].sql(waiting, pid=migration.info.backend_pid)) == 2)
+        for name in ("LOCKED_S", "LONG_S"):
+            monkeypatch.setattr(connection_waits, name, 0.0)
+        [found] = until(lambda: [warning for desk in desks for warning in warnings_of(desk)])
+        assert f"the table stock, and is caused by PostgreSQL process {migration.info.backend_pid} (" in found.what
+        assert ("'alembic'" in found.what, "`connections`" in found.fix) == (True, False)
+    until(lambda: sum(map(handled, desks)) == 6)
+    assert [record.event for record in caplog.records] == [found.kind] == ["handlers_wait_for_lock"]
 
 
 def test_slow_handlers_starve_no_other_consumer(process: Process, waits: Waits, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Hashable, Sequence
 from contextvars import Context
 from dataclasses import dataclass
 from functools import partial
+from typing import NamedTuple
 
 from bothends.core.connection_loans import (
     WITH_OWN_ORM_CONNECTION,
@@ -45,6 +46,14 @@ class PooledConnection:
     loop: asyncio.AbstractEventLoop | None
 
 
+class LentConnection(NamedTuple):
+    """A connection that a consumer has had for ``held_s`` seconds."""
+
+    consumer: Hashable
+    session: Session | None
+    held_s: float
+
+
 class ConnectionLender:
     """Lends connections to the handlers of all consumers of one host. Any thread may call any method, and only
     ``remove_worker`` blocks. ``request``, ``is_waiting`` and ``end`` must be called under the host's lock."""
@@ -68,6 +77,7 @@ class ConnectionLender:
         that were registered before."""
         with self._lock:
             self._borrowers.append(consumer)
+            self._lending.consumer_count += 1
             self._configured_max = min(filter(None, (setting, self._configured_max)), default=None)
             return self._borrowers[:-1]
 
@@ -76,6 +86,7 @@ class ConnectionLender:
         returned."""
         with self._lock:
             del self._borrowers[[other is consumer for other in self._borrowers].index(True)]
+            self._lending.consumer_count -= 1
             if self._borrowers:
                 return
             self._lending.close_idle()
@@ -102,9 +113,20 @@ class ConnectionLender:
             self._lending.tick(time.monotonic())
             self._follow_up()
 
-    def longest_wait_s(self, consumer: Hashable) -> float | None:
+    # For the maintenance thread
+
+    def longest_waits_s(self) -> dict[Hashable, float]:
         with self._lock:
-            return self._lending.longest_wait_s(consumer, time.monotonic())
+            return self._lending.longest_waits_s(time.monotonic())
+
+    def lent(self) -> list[LentConnection]:
+        with self._lock:
+            now_s = time.monotonic()
+            return [
+                LentConnection(loan.consumer, loan.connection.session, now_s - loan.lent_s)
+                for loan in self._lending.lent()
+                if loan.connection is not None
+            ]
 
     def __len__(self) -> int:
         with self._lock:

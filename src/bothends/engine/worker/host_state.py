@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from bothends.engine.worker.clock_thread import DatabaseClock, TimeoutClockThread
 from bothends.engine.worker.connection_lender import ConnectionLender
+from bothends.engine.worker.connection_waits import PoolWaitMonitor
 from bothends.engine.worker.host_connections import BackgroundConnectionPool, ConnectionPriority
 from bothends.engine.worker.in_flight_lock import CrossWorkerStateLock
 from bothends.stores import Store
@@ -41,6 +42,7 @@ class SharedWorkerResources:
         self.store = store
         self.lock = CrossWorkerStateLock()
         self.lender = ConnectionLender(self.lock)
+        self.connection_waits = PoolWaitMonitor(store, self.lender)
         self.clock_thread = TimeoutClockThread(self.lock)
         self.connections = BackgroundConnectionPool(store)
         self.withheld_keys: dict[object, StuckThreadKeyLease] = {}

@@ -22,7 +22,6 @@ from bothends.core.capacity import ParkedMessageLimits
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.engine.worker.application_identity import application_of
 from bothends.engine.worker.claims import OtherWorkersClaims
-from bothends.engine.worker.connection_waits import PoolWaitMonitor
 from bothends.engine.worker.hooks import JobMessageGenerator
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.stall_detector import StallDetector
@@ -134,7 +133,6 @@ class ConsumerMaintenance:
         self.due_at = 0.0
         self.stall_detector = StallDetector(shared)
         self._gap_patience = SequenceGapWaitExtender(shared)
-        self._connection_waits = PoolWaitMonitor(shared)
         self._claims = OtherWorkersClaims(shared)
         self._lines = ParkedKeyMaintenance(shared, room.for_waiting())
         self._news = PolledConsumerState(paused=False, full=False, has_parked=False, due_s=None, planned_s=0, unseen_s=0.0)
@@ -309,8 +307,9 @@ class ConsumerMaintenance:
             self._forget_absent_workers()
         if now >= self._report_stalls_at:
             self._report_stalls(now)
-        if (waited_s := shared.host.lender.longest_wait_s(shared.group)) is not None:
-            self._execute_in_transaction(self._connection_waits.report_if_long(waited_s))
+        if (waits := shared.host.connection_waits).is_due(shared.group, now):
+            lock_wait = self._execute_without_transaction(waits.find_lock_wait())
+            self._execute_in_transaction(waits.report(lock_wait, config.consumer.service.name, process_name(), now))
         if config.outside_commits.has_new_commit and config.outside_commits.is_due(now):
             self._execute_in_transaction(config.outside_commits.report(config.store.admin, shared.group, now))
         if shared.deadlocks.is_frequent():

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import NewType
+from typing import NamedTuple, NewType
 
 from bothends.core.liveness import FrozenSessionDetector, SessionHeartbeat
 from bothends.stores.steps import Steps
@@ -12,6 +12,19 @@ Session = NewType("Session", str)
 """Names one connection on which handlers run. No other connection ever has the same name."""
 
 HEARTBEATS_MAX = 10_000
+
+
+class LockWait(NamedTuple):
+    """The sessions that wait for database locks, and what the one that has waited longest is waiting for."""
+
+    sessions: Sequence[Session]
+    waited_s: float
+    locked: str
+    """What is locked, such as "the table ledger"."""
+    holder: str
+    """Who holds the lock. If that transaction waits for a lock too, this is the one at the end of the chain."""
+    how_to_end: str
+    """How an operator ends the holder's transaction."""
 
 
 class SessionSteps:
@@ -63,6 +76,12 @@ class SessionSteps:
         or terminate, keeps its heartbeat for a later call or another role. Waits for no lock."""
         yield from ()
         return 0
+
+    def find_lock_wait(self, sessions: Sequence[Session], least_s: float) -> Steps[LockWait | None]:
+        """Returns which of these sessions have been waiting for a lock for at least ``least_s`` seconds, and why. Returns None
+        if none has, or if the database does not tell. Waits for no lock."""
+        yield from ()
+        return None
 
     def end_frozen(self, watch: FrozenSessionDetector, clock: Callable[[], float]) -> Steps[int]:
         """Terminates the database sessions whose heartbeat ``watch`` has seen unchanged for a whole lease, and returns how

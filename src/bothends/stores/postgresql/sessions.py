@@ -1,4 +1,5 @@
-"""Keeps the heartbeats of handlers' connections on PostgreSQL, and ends sessions with ``pg_terminate_backend``.
+"""Keeps the heartbeats of handlers' connections on PostgreSQL, ends sessions with ``pg_terminate_backend``, and finds the locks
+that they wait for.
 
 A session is named ``<pid>@<start>``, since the server reuses pids. Behind a pooler that server process may serve another client
 next, so the session is named after an advisory lock that each of its transactions holds
@@ -17,7 +18,7 @@ from collections.abc import Sequence
 from bothends.base.system.processes import this_process
 from bothends.core.liveness import SessionHeartbeat
 from bothends.core.risks import ConfigurationRisk
-from bothends.stores.common.sessions import HEARTBEATS_MAX, Session, SessionSteps
+from bothends.stores.common.sessions import HEARTBEATS_MAX, LockWait, Session, SessionSteps
 from bothends.stores.faults import sqlstate_of
 from bothends.stores.postgresql.dialect import PostgresqlAdminSteps, texts
 from bothends.stores.postgresql.pooler import pooler_of
@@ -103,6 +104,23 @@ _OUT_OF_REACH = f"""
     with due as (select name from {{s}}.sessions limit {HEARTBEATS_MAX}), found as materialized ({_SESSIONS})
     select distinct quote_ident(current_user), r.rolname::text, r.rolsuper, hidden, may_end
     from found join pg_roles r on r.oid = usesysid where hidden or not may_end order by 2 limit 10"""
+_LOCK_WAIT = f"""
+    with recursive due as (select unnest(:names::text[]) as name), found as materialized ({_SESSIONS}),
+    locks as materialized (select * from pg_locks where not granted or locktype = 'tuple'),
+    waiting as (
+        select name, pid, locktype, relation, extract(epoch from {{now}} - waitstart)::float8 as waited_s
+        from found join locks using (pid) where not granted and waitstart <= {{now}} - make_interval(secs => :least_s::float8)),
+    longest as (select * from waiting order by waited_s desc limit 1),
+    chain (pid) as (select unnest(pg_blocking_pids(pid)) from longest union select unnest(pg_blocking_pids(pid)) from chain)
+    select array(select name from waiting), w.waited_s, w.locktype,
+           coalesce(w.relation, (select min(relation) from locks where pid = w.pid and locktype = 'tuple'))::regclass::text,
+           c.pid, a.application_name, a.usename::text, extract(epoch from {{now}} - a.xact_start)::float8
+    from longest w, chain c left join pg_stat_activity a on a.pid = c.pid
+    where c.pid not in (select pid from locks where not granted and pid is not null)
+    order by a.xact_start, c.pid limit 1"""
+"""A query for the named sessions that wait for a lock, and for a transaction that blocks the first of them without waiting
+itself. A session that waits for a row waits for a transaction id, and only its ``tuple`` lock tells the table. Every role may
+read all of this, except for the start of another role's transaction."""
 
 
 class PostgresqlSessionHeartbeats(SessionSteps):
@@ -152,6 +170,18 @@ class PostgresqlSessionHeartbeats(SessionSteps):
                 beats=texts(str(heartbeat.beat) for heartbeat in heartbeats),
             )
         )
+
+    def find_lock_wait(self, sessions: Sequence[Session], least_s: float) -> Steps[LockWait | None]:
+        try:
+            result = yield self._texts.sql(_LOCK_WAIT, names=texts(sessions), least_s=float(least_s))
+        except Exception as error:
+            if sqlstate_of(error) != _NOT_ALLOWED:
+                raise
+            return None
+        if not result.rows:
+            return None
+        [(waiting, waited_s, lock_type, table, *holder)] = result.rows
+        return LockWait(waiting, waited_s, _describe_locked(lock_type, table), *_describe_holder(*holder))
 
     def risks(self) -> Steps[list[ConfigurationRisk]]:
         """Returns warnings about missing privileges that keep this role from terminating workers' sessions. Sessions of other
@@ -207,6 +237,26 @@ class PostgresqlSessionHeartbeats(SessionSteps):
                 raise
             result = yield self._texts.sql(text.replace("TERMINATE", "false"), allowed=False, **params)
         return int(result.rows[0][0])
+
+
+def _describe_locked(lock_type: str, table: str | None) -> str:
+    if lock_type in ("tuple", "transactionid"):
+        return "a row" if table is None else f"a row of the table {table}"
+    if table is not None:
+        return f"the table {table}"
+    return "an advisory lock" if lock_type == "advisory" else f"a lock of the type {lock_type!r}"
+
+
+def _describe_holder(pid: int, application: str | None, role: str | None, open_s: float | None) -> tuple[str, str]:
+    """Returns a description of a lock's holder, and how to end it. PostgreSQL gives a prepared transaction the pid 0."""
+    if not pid:
+        return "a prepared transaction", "find it in pg_prepared_xacts, and commit it or roll it back"
+    details = [f"application {application!r}" if application else "no application name"]
+    if role is not None:
+        details.append(f"role {role}")
+    if open_s is not None:
+        details.append(f"in a transaction for {open_s:.0f} s")
+    return f"PostgreSQL process {pid} ({', '.join(details)})", f"end it with `select pg_terminate_backend({pid})`"
 
 
 def _cannot_end(role: str, why: str, fix: str) -> ConfigurationRisk:
