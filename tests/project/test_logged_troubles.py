@@ -57,6 +57,7 @@ FINDINGS = {
     "not_ready": "no_worker no_relay unreachable",
     "not_verified": "not_verified",
     "on_dead_failed": "dead_letters",
+    "run_overdue": "stalled",
     "outage_began": "unreachable worker_cut_off relay_trouble stalled",
     "outage_lasts": "unreachable worker_cut_off relay_trouble stalled",
     "publication_missing": "relay_polls",

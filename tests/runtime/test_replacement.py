@@ -30,8 +30,8 @@ CRASHES = (*TROUBLES, "run_discarded", "child_killed", "member_name_taken", "han
 
 
 def start(shop: Shop, consumers: str, holding: Holding = PATIENT, verb: str = "run", **settings: object) -> Running:
-    variables = shop.variables | {f"BOTHENDS_{name.upper()}": str(value) for name, value in settings.items()}
-    variables |= {"BOTHENDS_APP": "tests.runtime.leaking:service", "HOLDING": json.dumps(holding)}
+    variables = shop.variables | {"BOTHENDS_APP": "tests.runtime.leaking:service", "HOLDING": json.dumps(holding)}
+    variables |= {f"BOTHENDS_{name.upper()}": str(value) for name, value in settings.items()}
     words = [verb, "--create-topics", "--consumers", consumers]
     shop.started.append(running := Running(shop.folder, *words, watchdog=True, **variables))
     running.ready(2 if verb == "run" else 1)
@@ -124,6 +124,17 @@ def test_a_hung_call_retires_its_process_and_is_retried_when_that_has_ended(shop
     assert shop.until(lambda: shop.sql("select reason, attempts from bothends.dead_letters")) == [("handler_timeout", 2)]
     assert (shop.effects(1), shop.runs()) == ([("plain", "waits", 1)], {("plain", "waits"): 1, ("hanging", "quick"): 2})
     assert {line["event"] for line in shop.said(*CRASHES)} == {"handler_abandoned"}
+
+
+@pytest.mark.parametrize("id", ["ignores", "blocks"])
+def test_a_coroutine_that_no_timeout_ends_is_reported_and_counts_as_a_crash(shop: Shop, id: str) -> None:
+    running = start(shop, "endless", app="tests.runtime.overdue:service", stop_timeout_s=0)
+    old = shop.begin(("endless", id))
+    [(report,)] = shop.until(lambda: shop.sql("select name from bothends.meta where name like 'stall:%'"))
+    assert "it hangs in its handler (task.given " in report
+    shop.until(lambda: not exists(old))
+    assert (running.lines("run_overdue")[0]["key"], running.lines("retiring")[0]["limit"]) == (id, "timeout_s")
+    assert shop.until(lambda: shop.sql("select 1 from bothends.runs where alone or lapses > 0"))
 
 
 def test_on_sqlite_each_message_of_a_backlog_runs_once_and_in_order(project: Project) -> None:

@@ -12,6 +12,7 @@ from bothends.core.display import amount, size
 from bothends.core.message_names import CELERY_TOPICS
 from bothends.core.sources import ON_THE_WAY, poll_reason_of
 from bothends.errors import hint
+from bothends.stores.consumers import OVERDUE_RUN
 from bothends.stores.operations.consumer_counts import HourCounts
 from bothends.stores.operations.outbox_counts import LiveRelayInfo, ReplicationSlotStatus
 
@@ -476,6 +477,12 @@ def _stalled(name: str, status: ConsumerStatus) -> list[HealthFinding]:
     """Finds a consumer whose workers are alive but make no progress."""
     error = status.get("stalled_by")
     since_s = status.get("stalled_s")
+    if error and error.startswith(OVERDUE_RUN):
+        fix = (
+            "see `run_overdue` in the worker's log output, and set a timeout on each call to another system; if the finding "
+            "stays, restart that worker, which loses a callback that hangs"
+        )
+        return [HealthFinding(name, error, fix, "stalled", since_s)]
     if error:
         return [
             HealthFinding(

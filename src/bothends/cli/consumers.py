@@ -104,7 +104,8 @@ def pause_(
 ) -> None:
     """Pause a consumer on all workers.
 
-    The workers stop taking new messages within a second or two. Handlers that are already running finish normally.
+    No handler starts more than two seconds later, not even for a retry or for a message that a worker has already fetched.
+    Handlers that are already running finish normally.
     """
     _set_paused(consumer, True, app_, by, reason, yes, json)
 

@@ -141,7 +141,7 @@ def decide_crash(retry: Retry, *, attempts: int, crashes: int, history: str = "[
     message. Returns None if the message may run again."""
     if retry.crashes is None or crashes < retry.crashes:
         return None
-    text = f"the process died {crashes} times while it was handling only this message"
+    text = f"the process died or stopped responding {crashes} times while it was handling only this message"
     return FailureDecision(
         fate="dead",
         reason="worker_lost",

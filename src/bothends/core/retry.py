@@ -36,7 +36,8 @@ class Retry:
         then: What happens to later messages with the same key after a message becomes a dead letter. With ``"pass"`` they are
             handled, and with ``"hold"`` they wait.
         crashes: The number of process crashes after which a message becomes a dead letter. A crash counts only if the process
-            was handling no other message. None means no limit.
+            was handling no other message. A worker that stops responding, and loses the message to another worker, counts as
+            crashed. None means no limit.
         permanent: Exception classes for which a retry cannot help, in addition to ``Permanent``.
         transient: Exception classes that are retried even though one of their base classes is in ``permanent``.
         unavailable: Exception classes that mean that an external system is down, in addition to ``Unavailable``. Such an error

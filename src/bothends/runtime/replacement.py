@@ -1,4 +1,4 @@
-"""Replaces a worker process with a fresh one: after ``replace_after_runs``, at ``replace_at_mb``, or if a thread is stuck.
+"""Replaces a worker process with a fresh one: after ``replace_after_runs``, at ``replace_at_mb``, or if a run is stuck.
 
 A worker that retires begins no more work, and its runs have no time limit but their own timeout.
 
@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from bothends.base.config.settings import Settings
 from bothends.base.system.processes import resident_mb
+from bothends.runtime.child_link import DONE, UNFINISHED
 from bothends.telemetry import logs
 
 if TYPE_CHECKING:
@@ -70,6 +71,8 @@ class SupervisorProtocol(Protocol):
     def retires(self) -> None: ...
 
     def hand_over(self, handover: Mapping[str, object]) -> None: ...
+
+    def say(self, what: bytes) -> None: ...
 
 
 @dataclass(eq=False, slots=True)
@@ -152,14 +155,24 @@ class WorkerProcessRecycler:
                 stop.set()
                 self._parent.hand_over(handover())
                 self.has_handed_over = True
+                self._report_end_of_stuck_process()
                 return
             if ends:
                 stop.wait()  # a component that ends before the stop counts as broken
                 return
             self._woken.wait(_BUSY_S if self.has_begun else _IDLE_S)
 
+    def _report_end_of_stuck_process(self) -> None:
+        """Waits until all workers have ended. If a run is stuck, tells the supervisor, which kills this process unless it exits
+        soon. The event loop normally reports the end, but the stuck run may be blocking it."""
+        while not (self._ends or all(member.component.ended for member in self._members)):
+            self._woken.wait(_IDLE_S)
+        if self.has_stuck_thread and not self._ends:
+            self._parent.say(UNFINISHED)
+            self._parent.say(DONE)
+
     def retire_for_stuck_thread(self) -> bool:
-        """Retires this process because a handler's thread is stuck, unless the process that it replaced is still running.
+        """Retires this process because a run is stuck, unless the process that it replaced is still running.
         Returns whether this process is going to end."""
         with self._lock:
             if not (self._ends or self.has_begun) and self._parent.may_retire.is_set():

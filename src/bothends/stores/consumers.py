@@ -18,7 +18,10 @@ LOST_TOPIC = "lost a topic"
 WORKER_GONE_S = 30.0
 """Seconds without a report after which a worker counts as gone. Workers report every ten seconds."""
 STALLED_S = 60.0
-"""Seconds, beyond the time limit of a handler, for which live workers may finish nothing while a message waits."""
+"""Seconds, beyond the time limit of a handler, for which live workers may finish nothing while a message waits, and for
+which one run may last."""
+OVERDUE_RUN = "a run has not ended a minute after its timeout_s"
+"""The beginning of the text with which a worker reports such a run."""
 SEEN_MAX = 200
 """How many of the most recently reported names of each kind (workers, handlers, event types) are kept for one consumer."""
 _log = logs.get("store")

@@ -99,6 +99,8 @@ class BlockedKeyLease(NamedTuple):
     key: OrderingKey
     state: str
     epoch: int
+    interrupted_run: int | None = None
+    """The start marker of another worker that had begun the key's first message, and has lost its lease."""
 
 
 class ParkedMessageTotals(NamedTuple):

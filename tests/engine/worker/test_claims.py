@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import threading
 import uuid
 from collections.abc import Iterator
@@ -20,6 +21,8 @@ from bothends.brokers.memory import MemoryBroker
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.engine.worker import Worker
+from bothends.engine.worker.host import WorkerHost
+from bothends.errors import StoreUnavailable
 from bothends.stores.common import inbox
 from bothends.stores.steps import run
 from tests.engine.worker.conftest import LEASE_S, TOPIC, Desk, Placed
@@ -122,7 +125,7 @@ def test_markers_are_read_again_only_while_a_record_waits(
 
 @only_postgresql
 def test_a_process_of_this_host_without_heartbeats_claims_nothing(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As after SIGSTOP, when its sessions have been ended. It is charged with no crash either."""
+    """As after SIGSTOP, when its sessions have been ended."""
     desk.declare(lambda event, ctx: None)
     with closing(Other(desk, monkeypatch, this_process(desk.store.dialect.has_server))) as frozen:
         frozen.begins("1")
@@ -155,6 +158,50 @@ def test_a_lease_that_has_run_out_stays_with_the_live_worker_that_runs_its_key(d
     assert leased(other.name, claim_s=0.0) == [b"a", b"b"]
     other.close()
     until(lambda: leased("next") == [b"a", b"b"])
+
+
+def interrupt_the_database(desk: Desk, host: WorkerHost) -> None:
+    if desk.store.dialect.has_server:
+        background = "datname = current_database() and application_name = 'bothends host'"
+        desk.sql(f"select pg_terminate_backend(pid) from pg_stat_activity where {background}")
+    else:
+        host.clock.note_error(StoreUnavailable("the file is locked"))
+    until(lambda: host.clock.outage_at_s > -math.inf)
+
+
+@pytest.mark.parametrize("after_outage", [False, True], ids=["frozen", "after an outage"])
+def test_taking_over_a_begun_retry_counts_as_a_crash_unless_the_database_was_down(
+    desk: Desk, broker: Broker, after_outage: bool
+) -> None:
+    """The other worker's process lives. It begins when this worker has read the start markers of its assignment."""
+
+    def handler(event: Placed, ctx: Any) -> None:
+        if (ctx.message.id, ctx.attempt) == ("1", 1):
+            raise Transient("not yet")
+        desk.note(ctx)
+
+    desk.declare(handler, retry=Retry(first_s=3600, cap_s=3600, crashes=1)).deliver(desk.record("1", "a"))
+    publish(broker, desk, [("2", "a")])
+    with pytest.MonkeyPatch.context() as patch, working(desk, broker) as worker, closing(Other(desk, patch)) as other:
+        until(lambda: lag(desk, broker) == 0)
+        patch.setattr(inbox, "lives", lambda *_: True)
+        other.begins("1", alone=True)
+        publish(broker, desk, [("3", "b")])
+        until(lambda: lag(desk, broker) == 0)
+        if after_outage:
+            interrupt_the_database(desk, worker.host)
+        if desk.store.dialect.has_server:
+            desk.sql(f"delete from {desk.table('sessions')} where worker = :worker returning 1", worker=other.name)
+        expired = (
+            "update {s}.blocked_keys set worker = :worker, lease_until = {lease:over_s}, next_at = {now} where consumer = :id"
+        )
+        admin = desk.store.admin
+        desk.connection.execute(
+            admin.change(expired, worker=other.name, over_s=-1.0, id=desk.config.number, **admin.lease_clock())
+        )
+        until(lambda: not desk.rows("id", "parked"))
+    expected = (["3", "1", "2"], []) if after_outage else (["3", "2"], [("1", "worker_lost")])
+    assert (desk.effects(), desk.rows("message_id, reason", "dead_letters")) == expected
 
 
 def reset_to_the_end(desk: Desk, broker: Broker) -> None:

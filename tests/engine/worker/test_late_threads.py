@@ -246,7 +246,7 @@ def status_of(desk: Desk) -> Steps[Any]:
 def test_a_call_of_once_that_never_ends_retires_its_process_at_last(
     desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("bothends.engine.worker.abandoned_threads._CALL_GRACE_S", 8.0)
+    monkeypatch.setattr("bothends.engine.worker.abandoned_threads.CALL_GRACE_S", 8.0)
     retirement, may_end = Retirement(), threading.Event()
 
     def handler(event: Placed, ctx: Any) -> None:

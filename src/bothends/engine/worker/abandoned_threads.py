@@ -1,9 +1,11 @@
 """Watches the abandoned threads of one consumer, whose handlers have run past their timeout.
 
 If the run has a transaction, that is rolled back, so the retry may run while the old thread still exists. Such threads matter
-only when they pile up. A run without a transaction must not overlap its retry, so the slot that has taken over the work item
-waits until the thread has ended or counts as stuck. A thread that is stuck inside ``ctx.once`` gets much longer before
-its process retires, and keeps the key's lease meanwhile. Any thread keeps its slots of concurrency limits until it ends.
+only when they pile up, or are overdue (``overdue_runs.py``).
+
+A run without a transaction must not overlap its retry, so the slot that has taken over the work item waits until the thread
+has ended or counts as stuck. A thread that is stuck inside ``ctx.once`` gets much longer before its process retires, and
+keeps the key's lease meanwhile. Any thread keeps its slots of concurrency limits until it ends.
 
     abandoned ─▶ interrupted ─▶ ends
         └─ the grace period is over ─▶ stuck ─▶ the process retires, and keeps the key's lease until it ends
@@ -16,18 +18,20 @@ grace period, it can also overlap when the partition moves to another worker.
 """
 
 import time
-from collections.abc import Callable, Set
+from collections.abc import Callable, Sequence, Set
 from dataclasses import dataclass, field
 from functools import partial
 
 from bothends.base.system.interrupts import interrupt
 from bothends.base.system.thread_programs import Program, find_programs, kill_programs
 from bothends.core.consuming import HandlerStuck, HandlerTimeout
+from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.verdict import StalledConnectionSide
 from bothends.engine.worker.host_state import AbandonedThreadCalls, StuckThreadKeyLease
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.thread_pool import create_single_use_pool
 from bothends.engine.worker.work import TimedOutWorkItem, WorkStall
+from bothends.stores.consumers import STALLED_S
 from bothends.stores.rows import ExternalCallPrimaryKey, OrderingKey
 from bothends.telemetry import logs
 
@@ -35,7 +39,7 @@ ABANDONED_MAX = 4
 """A consumer stops taking messages once this many of its abandoned threads are stuck."""
 _GRACE_S = 5.0
 """Seconds that an abandoned thread gets to end before it counts as stuck. Its start marker must remain a claim for so long."""
-_CALL_GRACE_S = 600.0
+CALL_GRACE_S = 600.0
 """Seconds that an abandoned thread gets to finish a ``ctx.once`` call before its process retires, which cuts the call off."""
 _STEP_MAX_S = 0.5
 """At most this many seconds of the grace period are counted between two checks. A longer gap means that this process was
@@ -62,6 +66,7 @@ class AbandonedThread:
     checked_at_s: float
     began_s: float
     """When the run that has timed out began."""
+    messages: Sequence[Delivery] = ()
     waited_s: float = 0.0
     programs: set[Program] = field(default_factory=set)
     """The programs that a run without a transaction had started when it was interrupted."""
@@ -87,9 +92,10 @@ class AbandonedThread:
         return self.key is not None and not self.has_ended and self.stuck_error is None
 
     def needs_new_process(self) -> bool:
-        """Returns whether other runs wait for this stuck thread, and it is no longer worth waiting for."""
-        blocks_others = self.key is not None or self.slot_marker is not None
-        return blocks_others and (not self.is_in_call or self.waited_s >= _CALL_GRACE_S)
+        """Returns whether this stuck thread is no longer worth waiting for. That is so at once if other runs wait for it."""
+        if self.is_in_call:
+            return self.waited_s >= CALL_GRACE_S
+        return self.key is not None or self.slot_marker is not None or self.waited_s >= STALLED_S
 
     def choose_error(self) -> HandlerTimeout:
         return HandlerTimeout(self.cause) if self.stuck_error is None or self.has_ended else self.stuck_error
@@ -121,7 +127,8 @@ class AbandonedThreadWatcher:
         cause = f"the handler ran longer than timeout_s={config.timeout_of(culprit.handler):g}"
         began_s = timed_out.work.entered_s
         key = culprit.queue if culprit.effects else None
-        late = self.by_slot[slot] = AbandonedThread(thread_id, key, effects, cause, time.monotonic(), began_s)
+        late = AbandonedThread(thread_id, key, effects, cause, time.monotonic(), began_s, timed_out.culprits)
+        self.by_slot[slot] = late
         self._host.abandoned_calls[late] = AbandonedThreadCalls(effects, config.worker, config.lease_s)
         late.interrupt_once()
         return late

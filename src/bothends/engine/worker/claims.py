@@ -3,11 +3,14 @@
 A *claim* is the start marker of a run that may still commit. This worker holds back the marker's messages, and their keys,
 until the marker is gone. If the other worker dies or freezes instead, or the marker gets too old, its messages become crash
 suspects. Claims only avoid duplicate work: without them the inbox would still let only one run commit.
+
+After a database outage, every worker looks dead or frozen until it has connected again. So a run that began before an outage is
+never charged with a crash.
 """
 
 import math
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from bothends.engine.handling.transactions.crash_suspects import names_of
 from bothends.engine.worker.in_flight import InFlightTracker
@@ -34,6 +37,8 @@ class OtherWorkersClaims:
         """For each marker of a working process, when it stops being a claim (monotonic seconds)."""
         self._suspect_markers: set[int] = set()
         """The markers whose messages were loaded as suspects."""
+        self._taken_over: set[int] = set()
+        """The markers of runs whose key this worker has leased since."""
         self._next_read_at = -math.inf
         self.has_markers = False
         """Whether the last read found any start markers of other workers. If not, no record is held back or a crash suspect."""
@@ -44,9 +49,13 @@ class OtherWorkersClaims:
             self.has_markers and time.monotonic() >= self._next_read_at and in_flight.waits_for_other_workers()
         )
 
-    def read_markers(self) -> Steps[bool]:
+    def read_markers(self, taken_over: Collection[int] = ()) -> Steps[bool]:
         """Reads the other workers' start markers, and updates the claimed messages and the crash suspects. Returns whether that
-        allowed the messages of a new partition assignment to run. Runs outside a transaction."""
+        allowed the messages of a new partition assignment to run. Runs outside a transaction.
+
+        ``taken_over`` are the markers of workers that have lost a key's lease to this one. They count as frozen, which nothing
+        else shows in a database without heartbeats.
+        """
         config = self._config
         began = time.monotonic()
         with self._shared.in_flight_lock as in_flight:
@@ -57,11 +66,13 @@ class OtherWorkersClaims:
             runs = yield from config.open_runs()
         config.suspects.interrupted = yield from config.store.effects.undecided(config.number)
         self.has_markers = bool(runs)
+        self._taken_over = self._taken_over.union(taken_over).intersection(run.id for run in runs)
+        runs = [run._replace(is_frozen=True) if run.id in self._taken_over else run for run in runs]
         claims = self._select_claims(runs)
         suspected = {run.id for run in runs} - {run.id for run in claims}
         # Load the suspects before their records are released below, or those would run without isolation.
         if assignment is not None or not suspected <= self._suspect_markers:
-            config.suspects.load(run for run in runs if run.id in suspected)
+            config.suspects.load(self._excuse_outage(run, began) for run in runs if run.id in suspected)
             self._suspect_markers = suspected
         names = {name for run in claims for name in names_of(run) if name[1]}
         with self._shared.in_flight_lock as in_flight:
@@ -72,6 +83,11 @@ class OtherWorkersClaims:
         pause_s = _READ_EVERY_S if assignment is not None else max(_READ_EVERY_S, _READ_SHARE * (ended - began))
         self._next_read_at = ended + pause_s
         return assignment is not None
+
+    def _excuse_outage(self, run: UnfinishedHandlerRun, read_at_s: float) -> UnfinishedHandlerRun:
+        """Returns the marker as that of a working process, if the database has been unavailable since its run began."""
+        has_met_outage = self._shared.host.clock.outage_at_s >= read_at_s - run.age_s
+        return run._replace(alive=True, is_frozen=False) if has_met_outage else run
 
     def _select_claims(self, runs: Sequence[UnfinishedHandlerRun]) -> list[UnfinishedHandlerRun]:
         """Returns the start markers that still count as claims, because their run may yet commit.

@@ -17,6 +17,8 @@ from bothends.base.system import deadline
 from bothends.core.thread_context import empty_context
 from bothends.engine.handling.transactions.verdict import StalledConnectionSide
 from bothends.engine.worker.in_flight_lock import CrossWorkerStateLock
+from bothends.errors import StoreUnavailable
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 
 
 class PauseDetector:
@@ -50,6 +52,8 @@ class DatabaseClock:
         self._answers = PauseDetector(math.inf, 0.0)
         """Written by the heartbeat and maintenance threads."""
         self._offset_s: float | None = None
+        self.outage_at_s = -math.inf
+        """When the database was last found unavailable or locked, in monotonic seconds."""
 
     def set(self, database_s: float) -> None:
         """Sets the clock to the time (Unix seconds) that the database has just returned."""
@@ -76,6 +80,15 @@ class DatabaseClock:
     def note_answer(self) -> None:
         """Notes that the database has answered the heartbeat or the maintenance thread, which ask regularly."""
         self._answers.beat(time.monotonic())
+
+    def note_error(self, error: Exception) -> None:
+        """Notes an error of the worker's own statements. Right after this process was frozen, an error shows no outage, because
+        other workers have ended its sessions."""
+        now_s = time.monotonic()
+        faults = DatabaseErrorKind.UNAVAILABLE, DatabaseErrorKind.CONTENTION
+        is_outage = isinstance(error, StoreUnavailable) or fault_of(error) in faults
+        if is_outage and not self._process.has_paused_since(now_s - self.long_s, now_s):
+            self.outage_at_s = now_s
 
     def watch_for_silence(self) -> Callable[[], StalledConnectionSide]:
         """Returns a function that reports which side, this process or the database, has had a long pause since this call. It

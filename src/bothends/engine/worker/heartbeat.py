@@ -135,6 +135,7 @@ class HeartbeatThread:
                 except Exception as error:
                     self._connection.rollback()
                     self.error = error
+                    self._host.clock.note_error(error)
                     self._beat_at_s = time.monotonic() + min(_OUTAGE_S, self._every_s / 2)
                 self._ended.wait(max(0.0, min(self._beat_at_s, self._tick_at_s) - time.monotonic()))
             # Without a server, long calls are noted in a file, which is not deleted with the start marker.

@@ -53,7 +53,7 @@ _ASSIGNMENT, _SIZE = attrgetter("partition", "assignment"), attrgetter("size")
 
 Pause = Literal["operator", "full", "stopping"]
 """Why no new records are taken in: an operator has paused the consumer, the limit of parked messages is reached, or the
-worker is stopping."""
+worker is stopping. During an operator's pause, no run begins either."""
 
 
 class WorkerPhase(enum.IntEnum):
@@ -100,6 +100,8 @@ class InFlightTracker:
         """Whether all slots are in long runs while another worker is free. ``ConsumerGroupBusyNotifier`` sets it."""
         self.stuck_call: WorkStall | None = None
         """Set while an abandoned thread is stuck in a ``ctx.once`` call. ``AbandonedThreadWatcher`` sets it."""
+        self.overdue_run: WorkStall | None = None
+        """Set while any run is a minute past its timeout. ``OverdueRunWatcher`` sets it."""
         self.slot_count = threads
         self.counts = OutcomeCounts()
         self._acknowledged_first = acknowledged_first
@@ -129,6 +131,7 @@ class InFlightTracker:
         self._owned: dict[Partition, int] = {}
         self._paused: set[Partition] = set()
         self._pauses: set[Pause] = set()
+        self._operator_pause_read_at_s = -math.inf
         self._paused_topics: Collection[str] = ()
         self._stuck_reason: WorkStall | None = None
         self._abandoned_sessions: list[Session] = []
@@ -205,6 +208,15 @@ class InFlightTracker:
         if on != (why in self._pauses):
             self._pauses ^= {why}
             self.has_news = self.needs_poll = True
+
+    def note_operator_pause(self, paused: bool, read_at_s: float) -> None:
+        """Applies a reading of the operator's pause, unless a later one is known. Fetched records keep their places during a
+        pause. Leased keys are given up, so that operators can change them."""
+        if read_at_s >= self._operator_pause_read_at_s:
+            self._operator_pause_read_at_s = read_at_s
+            self.pause("operator", paused)
+            if paused:
+                self.drop_waiting_keys()
 
     def pause_topics(self, topics: Collection[str]) -> None:
         """Stops taking in records of these topics, since they would only wait for a limit."""
@@ -322,7 +334,9 @@ class InFlightTracker:
         return [item.record.origin for item in settled]
 
     def is_idle(self) -> bool:
-        return not (len(self) or self._working_slots or self._dispatcher.leases)
+        """Returns whether there is nothing to do. Records that wait for the end of an operator's pause do not count."""
+        has_records = self._settled if "operator" in self._pauses else len(self)
+        return not (has_records or self._working_slots or self._dispatcher.leases)
 
     def has_settled(self) -> bool:
         return bool(self._settled)
@@ -424,6 +438,9 @@ class InFlightTracker:
         is_checked = self._checked_assignment == self._assignment
         if self.phase is not WorkerPhase.RUNNING or not is_checked or self._stuck_reason is not None:
             return None
+        # Records that are already acknowledged are handed out during a pause too, and their slot parks them.
+        if "operator" in self._pauses and not self._acknowledged_first:
+            return None
         index = self._choose_free_slot() if self._has_waiting_work() else None
         return index if index is not None and self._dispatcher.has_ready() else None
 
@@ -483,7 +500,8 @@ class InFlightTracker:
 
     def may_begin(self, work: HandlerWorkItem) -> bool:
         """Returns whether a handler may be called for this work item. This is the first fence."""
-        return self._stuck_reason is None and self._owns_partitions(work) and self.may_commit(work)
+        is_open = self._stuck_reason is None and "operator" not in self._pauses
+        return is_open and self._owns_partitions(work) and self.may_commit(work)
 
     def begin(self, work: HandlerWorkItem) -> bool:
         """Marks the work item as begun before a handler is called. Returns False if no handler may be called."""
@@ -528,7 +546,8 @@ class InFlightTracker:
     def must_cancel(self, work: HandlerWorkItem) -> bool:
         """Returns whether the work item's coroutine should be cancelled now, because it can no longer commit. Cancelling a
         ``ctx.once`` call would leave its outcome unknown, so such a call may continue until the stop timeout expires."""
-        return not self.may_commit(work) and (not work.effects or self.phase is WorkerPhase.HALTED)
+        may_go_on = work.is_given_up or (work.effects and self.phase is not WorkerPhase.HALTED)
+        return not (may_go_on or self.may_commit(work))
 
     def settle(self, work: HandlerWorkItem, done: Sequence[InFlightRecord], now_s: float, cpu_s: float = 0.0) -> None:
         """Finishes a work item and frees its slot. The ``done`` records are committed and may be acknowledged; the others run
@@ -706,8 +725,8 @@ class InFlightTracker:
 
     def take_in_key(self, lease: BlockedKeyLease) -> None:
         """Queues a leased key whose retry is due."""
-        # The worker got stuck after ``count_keys_to_lease``. Let the lease expire, like those that ``set_stuck`` drops.
-        if self._stuck_reason is not None:
+        # The worker got stuck or was paused after ``count_keys_to_lease``. Let the lease expire, as ``drop_waiting_keys`` does.
+        if self._stuck_reason is not None or "operator" in self._pauses:
             return
         self._leases[lease.key] = lease
         self._dispatcher.leases.append(lease)
@@ -723,11 +742,12 @@ class InFlightTracker:
         of unfinished work items. They must be voided, or their messages would become crash suspects."""
         taken, self._markers_to_void = self._markers_to_void, []
         works = self.unsettled_work() if self.phase is WorkerPhase.HALTED else []
-        markers = [work.transaction.marker.id for work in works if work.transaction is not None]
+        markers = [work.transaction.marker.id for work in works if work.transaction is not None and not work.is_given_up]
         return taken + [marker for marker in markers if marker is not None]
 
     def leases(self) -> tuple[BlockedKeyLease, ...]:
         return tuple(self._leases.values())
 
     def stalls(self) -> list[WorkStall]:
-        return list(filter(None, (self._stuck_reason, self.stuck_call, *(work.stall for work in self.unsettled_work()))))
+        stalls = self._stuck_reason, self.stuck_call, self.overdue_run, *(work.stall for work in self.unsettled_work())
+        return list(filter(None, stalls))

@@ -15,7 +15,7 @@ import os
 import socket
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any, TypeVar
 
 from bothends.core.capacity import ParkedMessageLimits
@@ -167,7 +167,7 @@ class ConsumerMaintenance:
 
     # Results of the poll of all consumers
 
-    def apply_poll_result(self, news: PolledConsumerState | None) -> bool:
+    def apply_poll_result(self, news: PolledConsumerState | None, asked_at_s: float) -> bool:
         """Applies this consumer's state from the poll of all consumers. Returns whether messages were handled since the last
         poll. ``news`` is None if the consumer's row is gone, in which case its own report will fail."""
         now = time.monotonic()
@@ -176,8 +176,8 @@ class ConsumerMaintenance:
         self._news = news or self._news
         with self._in_flight_lock as in_flight:
             processed = in_flight.counts.take_processed()
-            if news is not None:
-                in_flight.pause("operator", news.paused)
+        if news is not None and self._config.pause_reader is not None:
+            self._config.pause_reader.note(news.paused, asked_at_s)
         if processed is not None:
             self.stall_detector.note_progress()
             self._processed += processed
@@ -295,8 +295,8 @@ class ConsumerMaintenance:
             self._execute_without_transaction(config.unstored_results.store_older_than(_UNSTORED_S))
         if self._membership is not None and self._membership[1] != self._recorded_topic_ids:
             self._record_topic_ids(*self._membership)
-        if must_read_markers and self._execute_without_transaction(self._claims.read_markers()):
-            self._retry_too_new_at = 0.0
+        if must_read_markers:
+            self._read_markers()
         self._end_overdue_isolation()
         if self.owes_report:
             self._report_progress()
@@ -351,6 +351,7 @@ class ConsumerMaintenance:
             if self._markers_to_void:
                 self._void_start_markers()
             self._report_progress()
+            self._report_stalls(time.monotonic())  # an overdue run may be the reason for this stop
             self._store_hourly_counts()
             self.owed_counts = last_counts
             self._store_hourly_counts()
@@ -378,6 +379,7 @@ class ConsumerMaintenance:
 
     def _report_failure(self, error: Exception, misfit: ConfigError | None) -> None:
         self.stall_detector.reset_stall_clock()
+        self.shared.host.clock.note_error(error)
         if misfit is not None:
             self.shared.fail(misfit)
         else:
@@ -411,6 +413,10 @@ class ConsumerMaintenance:
             self._execute_without_transaction(self._config.store.sessions.end(self._abandoned_sessions[-1]))
             self._abandoned_sessions.pop()
 
+    def _read_markers(self, taken_over: Collection[int] = ()) -> None:
+        if self._execute_without_transaction(self._claims.read_markers(taken_over)):
+            self._retry_too_new_at = 0.0
+
     def _end_overdue_isolation(self) -> None:
         """Ends the exclusive run of a slow crash suspect, so that other runs may start. Its start marker is updated first, or a
         crash in one of those runs would be charged to the suspect. On SQLite that update has to wait while the suspect's
@@ -426,8 +432,8 @@ class ConsumerMaintenance:
         self._markers_to_void = []
 
     def _report_stalls(self, now: float) -> None:
-        """Stores the errors that have been stalling work items for a long time. They cause neither a retry nor a dead letter,
-        and so would not show anywhere else in the database."""
+        """Stores the overdue runs, and the errors that have been stalling work items for a long time. They cause neither a
+        retry nor a dead letter, and so would not show anywhere else in the database."""
         with self._in_flight_lock as in_flight:
             stalls = in_flight.stalls()
         errors = [error[:_STALL_TEXT_MAX] for began, error in stalls if now - began >= _STALL_S]
@@ -514,6 +520,9 @@ class ConsumerMaintenance:
         steps = self._inbox.lease_due(self.number, config.worker, lease_s=config.lease_s, most=capacity, claim_s=config.claim_s)
         due = self._execute_without_transaction(steps)
         self._has_retry_work = self._has_retry_work or bool(due)
+        # Another worker had begun these messages, so they must become crash suspects before they run.
+        if taken_over := [lease.interrupted_run for lease in due if lease.interrupted_run is not None]:
+            self._read_markers(taken_over)
         with self._in_flight_lock as in_flight:
             for lease in due:
                 in_flight.take_in_key(lease)

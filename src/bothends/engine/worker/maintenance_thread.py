@@ -151,12 +151,13 @@ class MaintenanceThread:
             self._next_poll_at = max(began + pause_s, time.monotonic() + pause_s / 2)
 
     def _read_news(self, members: Sequence[ConsumerMaintenance]) -> None:
+        asked_at_s = time.monotonic()
         state = run(self._store.hosts.look({member.number for member in members}), self._connection)
         self._host.clock.note_answer()
         if state.now_s is not None:
             self._host.clock.set(state.now_s)
         for member in members:
-            if member.apply_poll_result(state.news.get(member.number)):
+            if member.apply_poll_result(state.news.get(member.number), asked_at_s):
                 self._busy_until = time.monotonic() + _BUSY_S
         if state.redrive_due and not (self._redrive_thread and self._redrive_thread.is_alive()):
             execute = partial(execute_redrive_jobs, self._store.admin, self._host.connect, self._ended)

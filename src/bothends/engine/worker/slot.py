@@ -174,7 +174,7 @@ class HandlerSlot:
     def execute_or_wait(self, wanted: SlotRequest) -> None:
         """Executes the commands, or the wait, that the slot has yielded. For synchronous handlers."""
         if isinstance(wanted, ReleaseConnectionAndSleep):
-            self._end_spare_loan()
+            self._prepare_to_sleep()
             cast(threading.Event, self._woken).wait(wanted.seconds)
             self._woken.clear()
         else:
@@ -183,7 +183,7 @@ class HandlerSlot:
     async def wait_on_loop(self, wait: ReleaseConnectionAndSleep) -> None:
         """Returns the slot's spare connection and sleeps on the event loop until the slot is woken. Raises TimeoutError if
         ``wait.seconds`` pass first."""
-        self._end_spare_loan()
+        self._prepare_to_sleep()
         async with asyncio.timeout(wait.seconds):
             await cast(asyncio.Event, self._woken).wait()
         self._woken.clear()
@@ -195,7 +195,8 @@ class HandlerSlot:
         else:
             self._woken.set()
 
-    def _end_spare_loan(self) -> None:
+    def _prepare_to_sleep(self) -> None:
+        self.permit.note_pause()
         with self._in_flight_lock:
             self.borrower.end_spare_loan()
 

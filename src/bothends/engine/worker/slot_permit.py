@@ -46,6 +46,8 @@ class WorkerFencingCheck(RunAndCommitFencingCheck):
         self._config = shared.config
         self._while_waiting = meanwhile
         self.is_in_user_code = False
+        self.pauses = 0
+        """How often the slot has paused on purpose. While this grows, its work item is waiting, and does not hang."""
         # The built-in consumer of replies is never blocked by a crash suspect, because the exclusive run may be waiting for a
         # reply.
         self.isolation = CrashSuspectIsolation() if shared.config.consumer.built_in else shared.isolation
@@ -147,6 +149,9 @@ class WorkerFencingCheck(RunAndCommitFencingCheck):
         deadline.leave(self.work)
         with self._lock:
             return self._in_flight.leave(self.work)
+
+    def note_pause(self) -> None:
+        self.pauses += 1
 
     def left_s(self) -> float:
         return deadline.left_s(self.work)

@@ -21,6 +21,7 @@ from bothends.engine.worker.abandoned_threads import AbandonedThreadWatcher
 from bothends.engine.worker.connection_borrower import connection_kind_of, first_need_of
 from bothends.engine.worker.connection_lender import PooledConnection
 from bothends.engine.worker.in_flight import InFlightTracker, WorkerPhase
+from bothends.engine.worker.overdue_runs import OverdueRunWatcher
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.slot import HandlerSlot, Waits
 from bothends.engine.worker.tasks import AsyncHandlerTaskRunner
@@ -47,6 +48,7 @@ class HandlerRunScheduler:
     ) -> None:
         consumer = shared.config.consumer
         self.abandoned_threads = AbandonedThreadWatcher(shared, retire_process)
+        self._overdue_runs = OverdueRunWatcher(shared, self.abandoned_threads, retire_process)
         self.have_ended = Event()
         """Set once the worker is stopping and no work item is running."""
         self._has_halted_runs = False
@@ -89,6 +91,11 @@ class HandlerRunScheduler:
     def has_unfinished_runs(self) -> bool:
         """Returns whether a stop has cut off a handler, or the thread of a timed-out handler is still running."""
         return self._has_halted_runs or bool(self.abandoned_threads.by_slot)
+
+    def has_only_given_up_runs(self) -> bool:
+        """Returns whether runs are left, and the process is to end without waiting for any of them."""
+        with self._host.lock:
+            return bool(self._running) and all(slot.permit.work.is_given_up for slot in self._running)
 
     def close(self) -> None:
         with self._host.lock:
@@ -201,10 +208,10 @@ class HandlerRunScheduler:
             self._finish(slot)
 
     def _check(self) -> None:
-        """Replaces the threads whose handler has run past its deadline, and cancels the asyncio tasks that can no longer
-        commit."""
+        """Replaces the threads whose handler has run past its deadline, cancels the asyncio tasks that can no longer commit,
+        and looks for overdue runs."""
         abandoned = self.abandoned_threads
-        if not (self._running or abandoned.by_slot or abandoned.problem):
+        if not (self._running or abandoned.by_slot or abandoned.problem or self._overdue_runs.is_watching()):
             return
         try:
             with self._shared.in_flight_lock as in_flight:
@@ -215,6 +222,7 @@ class HandlerRunScheduler:
                 self._host.clock_thread.check_by(check_at_s)
             if abandoned.by_slot or abandoned.problem:
                 abandoned.check()
+            self._overdue_runs.check(self._running)
         except Exception as error:
             self._shared.fail(error)
 

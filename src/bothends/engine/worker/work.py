@@ -77,6 +77,9 @@ class HandlerWorkItem:
     void: str | None = None
     """Why the messages are out of date and must not be committed, or None. Later messages of their keys may run without waiting
     for them."""
+    is_given_up: bool = False
+    """Whether the run is overdue, and its process ends without waiting for it. It is left as it is, with its start marker, so
+    that this counts as a crash."""
     taken: bool = False
     """Whether ``time_out`` has taken the work item from its thread. This never becomes False again, so the thread reads it
     without the lock."""

@@ -36,6 +36,7 @@ from bothends.engine.handling.running.middleware import check_middleware
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
 from bothends.engine.handling.transactions.delivery import read_envelope
 from bothends.engine.handling.transactions.hooks import ConsumerPolicy
+from bothends.engine.handling.transactions.pause_reader import OperatorPauseReader
 from bothends.engine.handling.transactions.writer_schemas import without_schema
 from bothends.engine.worker.fetch_limits import SOON_S
 from bothends.engine.worker.hooks import WorkerFeatureHooks
@@ -296,6 +297,7 @@ class Worker:
                 # A database error may only mean that the tables are missing or of another release. Waiting would not fix that.
                 if misfit := schema.schema_mismatch_error(self.store, error, self.host.connect):
                     raise misfit from error
+                self.host.clock.note_error(error)
                 refusals.failed(self.broker.url if broker_away else self.store.url, error)
                 self._stop.wait(_START_AGAIN_S)
         return None
@@ -316,6 +318,7 @@ class Worker:
             random=random.random,
             is_stopping=lambda: self._in_flight.phase is not WorkerPhase.RUNNING,
         )
+        pause_reader = OperatorPauseReader(self.store, row.id, self._apply_operator_pause)
         config = replace(
             config,
             watch=clock.watch_for_silence,
@@ -328,6 +331,7 @@ class Worker:
             on_queues=not self.broker.features.positions,
             recovered=registration.recovered,
             former_types=registration.former_types,
+            pause_reader=pause_reader,
         )
         check_middleware(config)
         self._registration = registration
@@ -338,10 +342,13 @@ class Worker:
         self._load_reporter = ConsumerGroupBusyNotifier(self._shared)
         planner = self._features.make_planner(config, clock.now_s)
         self._maintenance = ConsumerMaintenance(self._shared, self._parking_limit, planner)
-        with self.in_flight_lock as in_flight:
-            in_flight.pause("operator", row.paused)
+        pause_reader.note(row.paused, time.monotonic())
         self.host.add_worker(self._maintenance)
         self._slots.start(self._connections)
+
+    def _apply_operator_pause(self, paused: bool, read_at_s: float) -> None:
+        with self.in_flight_lock as in_flight:
+            in_flight.note_operator_pause(paused, read_at_s)
 
     def _subscribe(self) -> None:
         self._broker_id, self._start_at = claim_group(
@@ -614,7 +621,7 @@ class Worker:
             self.loop_count += 1
             if self._has_stop_timeout_begun or not self._is_retiring:
                 halt_at_s = min(halt_at_s, time.monotonic() + stop_timeout_s)
-            return time.monotonic() < halt_at_s
+            return time.monotonic() < halt_at_s and not self._slots.has_only_given_up_runs()
 
         has_time()
         with self.in_flight_lock as in_flight:

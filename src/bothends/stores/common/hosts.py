@@ -130,6 +130,11 @@ class HostSteps:
             return ConsumerStatePollResult(news, False, None)
         return ConsumerStatePollResult(news, bool(result.rows[0][-2]), result.rows[0][-1])
 
+    def is_paused(self, consumer: int) -> Steps[bool]:
+        """Returns whether an operator has paused the consumer, as ``look`` does."""
+        result = yield self._texts.sql("select paused from {s}.consumers where id = :consumer", consumer=consumer)
+        return any(paused for (paused,) in result.rows)
+
     def report(self, reports: Sequence[ProcessedCountReport]) -> Steps[set[int]]:
         """Stores the progress reports of several consumers at once, like ``InboxSteps.consumed``. Returns the consumers whose
         report was stored; the caller stores the others one by one."""

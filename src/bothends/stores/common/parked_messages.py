@@ -75,6 +75,20 @@ class ParkedMessageSteps(ABC):
         "(lease_until is null or lease_until < {leaseclock} or lease_until > {lease:twice_s})"
     )
     """The SQL condition for a blocked key that is due and can be leased."""
+    _begun: ClassVar[str] = (
+        "r.consumer = q.consumer and r.worker = q.worker and not r.voided and exists (select 1 from {pairs:r.messages} m "
+        "where (m.source, m.id) = (select p.source, p.id from {s}.parked p where p.consumer = q.consumer and "
+        "p.topic = q.topic and p.keyed = q.keyed and p.key = q.key order by p.position limit 1))"
+    )
+    """The SQL condition for a start marker ``r`` with which the last lease holder of the blocked key ``q`` has begun the key's
+    first message."""
+    _interrupted_run: ClassVar[str] = (
+        "case when q.lease_until is not null and q.worker <> :worker "
+        f"then (select max(r.id) from {{s}}.runs r where {_begun}) end"
+    )
+    """SQL for ``BlockedKeyLease.interrupted_run``, before the blocked key ``q`` is leased."""
+    _returns_joined_columns: ClassVar[bool] = True
+    """Whether RETURNING may name the other tables of an UPDATE. If not, ``lease_due`` must add ``interrupted_run`` itself."""
     _connected = "null"
     """SQL for whether the worker of the start marker ``r`` is alive. It is null without a database server: all workers then
     share one machine, whose process table is asked instead."""
@@ -111,21 +125,19 @@ class ParkedMessageSteps(ABC):
         A key's first epoch is the time in microseconds, so that it differs from the epochs of an earlier row of the same key.
         """
         is_claimed = (
-            "exists (select 1 from {s}.runs r where r.consumer = q.consumer and r.worker = q.worker and not r.voided and "
-            f"r.opened > {{ago:claim_s}} and {self._connected} and exists (select 1 from {{pairs:r.messages}} m "
-            "where (m.source, m.id) = (select p.source, p.id from {s}.parked p where p.consumer = q.consumer and "
-            "p.topic = q.topic and p.keyed = q.keyed and p.key = q.key order by p.position limit 1)))"
+            f"exists (select 1 from {{s}}.runs r where r.opened > {{ago:claim_s}} and {self._connected} and {self._begun})"
         )
+        interrupted, returned = (self._interrupted_run, "due.run") if self._returns_joined_columns else ("null", "null")
         result = yield self._texts.sql(
             "update {s}.blocked_keys as b set worker = :worker, lease_until = {lease:lease_s}, "
             "epoch = case when b.epoch = 0 then cast({unix} * 1000000 as {type:bigint}) else b.epoch + 1 end "
             "from (with chosen as materialized ("  # or PostgreSQL may choose again for each row, and exceed the limit
-            f"select topic as t, keyed as w, key as k from {{s}}.blocked_keys q where {self._due} "
+            f"select topic as t, keyed as w, key as k, {interrupted} as run from {{s}}.blocked_keys q where {self._due} "
             f"and (lease_until is null or not {is_claimed}) order by next_at "
             # The limit is a literal: for a parameter, a generic plan would assume a tenth of the table.
             f"limit {most:d} {{skip}}) select * from chosen) due "
             "where b.consumer = :consumer and b.topic = due.t and b.keyed = due.w and b.key = due.k "
-            "returning topic, keyed, key, state, epoch",
+            f"returning topic, keyed, key, state, epoch, {returned}",
             consumer=consumer,
             worker=worker,
             lease_s=float(lease_s),
@@ -134,8 +146,8 @@ class ParkedMessageSteps(ABC):
             **self._texts.lease_clock(),
         )
         return [
-            BlockedKeyLease(OrderingKey(topic, bool(keyed), bytes(key)), state, epoch)
-            for topic, keyed, key, state, epoch in result.rows
+            BlockedKeyLease(OrderingKey(topic, bool(keyed), bytes(key)), state, epoch, run)
+            for topic, keyed, key, state, epoch, run in result.rows
         ]
 
     @abstractmethod

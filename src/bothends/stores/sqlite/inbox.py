@@ -244,16 +244,26 @@ class SqliteInbox(InboxSteps):
                 params,
             )
 
+    _returns_joined_columns = False
+
     def lease_due(
         self, consumer: int, worker: str, *, lease_s: float, most: int, claim_s: float = 0.0
     ) -> Steps[list[BlockedKeyLease]]:
         """Leases blocked keys that are due for a retry. Checks with a read first, since an update takes the file's write lock
         even if it finds no row."""
-        query = f"select 1 from {{s}}.blocked_keys where {self._due} limit 1"
-        result = yield self._texts.sql(query, consumer=consumer, twice_s=2 * lease_s, **self._texts.lease_clock())
-        return (
-            (yield from super().lease_due(consumer, worker, lease_s=lease_s, most=most, claim_s=claim_s)) if result.rows else []
+        result = yield self._texts.sql(
+            f"select topic, keyed, key, {self._interrupted_run} from {{s}}.blocked_keys q where {self._due} "
+            f"order by next_at limit {most:d}",
+            consumer=consumer,
+            worker=worker,
+            twice_s=2 * lease_s,
+            **self._texts.lease_clock(),
         )
+        if not result.rows:
+            return []
+        runs = {OrderingKey(topic, bool(keyed), bytes(key)): run for topic, keyed, key, run in result.rows}
+        leases = yield from super().lease_due(consumer, worker, lease_s=lease_s, most=most, claim_s=claim_s)
+        return [lease._replace(interrupted_run=runs.get(lease.key)) for lease in leases]
 
     def renew(self, consumer: int, leases: Sequence[BlockedKeyLease], *, lease_s: float) -> Steps[None]:
         for lease in leases:

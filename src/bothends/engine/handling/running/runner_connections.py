@@ -75,6 +75,9 @@ class RunAndCommitFencingCheck:
         thread."""
         return True
 
+    def note_pause(self) -> None:
+        """Records that the runner pauses on purpose, for example to wait for a limit."""
+
     def left_s(self) -> float:
         """Returns the extra seconds that user code is granted after its deadline, because another handler has blocked it."""
         return 0.0
@@ -181,6 +184,9 @@ class HandlerConnectionManager(ABC, Generic[K]):
         self.attached: ConnectionWithOrmAdapter[K] | None = None
         self.waited_s = 0.0
         """The total seconds that the runner has waited for connections, by the clock of ``BatchSizer``."""
+        self.is_in_callbacks = False
+        """Whether the ORM is calling the callbacks that handlers have registered for the end of their transaction. Other
+        threads read this."""
         self._borrower = borrower
         self._orm: OrmAdapter | None = None
         """The ORM adapter. It moves from one borrowed connection to the next, so that a run can span several. It is discarded
@@ -419,7 +425,11 @@ class HandlerConnectionManager(ABC, Generic[K]):
                     yield attached.connection.close
                 attached.guard.discard()
         if orm is not None:
-            orm.detach()
+            self.is_in_callbacks = True
+            try:
+                orm.detach()
+            finally:
+                self.is_in_callbacks = False
 
     def _reconnect(self, old: ConnectionWithOrmAdapter[K]) -> Calls[None]:
         """Replaces the connection after a handler has left state on it that cannot be reset: SQLite settings, or objects in a

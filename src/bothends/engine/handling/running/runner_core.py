@@ -321,6 +321,7 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
         """Executes any command except ``ControlCommand.FENCE``, and obtains a connection if the command needs one. ``perform``
         has a fast path for the commands that occur for each message."""
         if isinstance(command, SleepCommand):
+            self.permit.note_pause()
             # Return the connection first, so that other consumers can use it during the pause.
             yield from self._release_for_commands()
             yield partial(self.pause, command.seconds)
@@ -338,7 +339,11 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
             yield extra.close
         elif command is ControlCommand.ROLLBACK and self.attached is None:
             if self._orm is not None:  # a run has failed without a transaction
-                yield partial(self._orm.leave, committed=False)
+                self.is_in_callbacks = True
+                try:
+                    yield partial(self._orm.leave, committed=False)
+                finally:
+                    self.is_in_callbacks = False
         else:
             return (yield from self._execute_on_connection(command, (yield from self._acquire_for_commands())))
         return None
@@ -378,7 +383,11 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
         yield end
         if not committed:
             yield attached.orm.release  # a cancelled run has not released its session yet
-        yield partial(attached.orm.leave, committed=committed)
+        self.is_in_callbacks = True
+        try:
+            yield partial(attached.orm.leave, committed=committed)
+        finally:
+            self.is_in_callbacks = False
         if guard.changed_settings or guard.left_session_state:
             yield from self._reconnect(attached)
         elif not attached.connection.usable():

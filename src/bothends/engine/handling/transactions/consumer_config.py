@@ -19,6 +19,7 @@ from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.gates import AdmissionGate, FailureGate
 from bothends.engine.handling.transactions.hooks import ConsumerPolicy, HandlerTransactionHook
 from bothends.engine.handling.transactions.outside_commits import OutsideCommits
+from bothends.engine.handling.transactions.pause_reader import OperatorPauseReader
 from bothends.engine.handling.transactions.repeats import EffectsRepeatBackoff
 from bothends.engine.handling.transactions.unstored_results import UnstoredResults
 from bothends.engine.handling.transactions.verdict import StalledConnectionSide
@@ -125,6 +126,8 @@ class ConsumerRuntime:
     """The ``ctx.once`` calls that this process is making, also in runs that have ended."""
     unstored_results: UnstoredResults = field(default_factory=UnstoredResults)
     outside_commits: OutsideCommits = field(default_factory=OutsideCommits)
+    pause_reader: OperatorPauseReader | None = None
+    """None in the test kit and the explorer, where no operator can pause a consumer."""
     prepare_thread: Callable[[], None] = lambda: None
     """Called on the thread that creates a runner."""
 

@@ -1,4 +1,4 @@
-"""Tracks the crash suspects: messages whose transaction was open when a process died.
+"""Tracks the crash suspects: messages whose transaction was open when a process died, or froze and lost its leases.
 
 Each suspect runs exclusively in its process, so that the next crash shows which one causes it. A slow suspect must not stop all
 other consumers, so its exclusivity *lapses* after a few seconds, and a crash after that is charged to no message. After
@@ -67,19 +67,20 @@ class CrashSuspects:
 
     def load(self, runs: Iterable[UnfinishedHandlerRun]) -> None:
         """Replaces the suspects with the messages of these leftover start markers. A crash is charged only if the message ran
-        exclusively and the worker's connection is gone; a worker that still has its connection is alive."""
+        exclusively and its worker is dead or frozen. A message that always freezes its worker would otherwise pass from worker
+        to worker for ever, because each loses it before it can store a failure."""
         by_name: dict[Name, CrashSuspect] = {}
         markers: Counter[int] = Counter()
         for run in runs:
             names = names_of(run)
-            # A lapsed run's marker counts a crash in advance. Subtract that one while its worker is alive.
-            lapses = max(0, run.lapses - (run.alive and not run.alone))
+            # A lapsed run's marker counts a crash in advance. Subtract that one while its worker is working.
+            lapses = max(0, run.lapses - (run.is_working and not run.alone))
             markers[lapses] += 1
             for name in names:
                 suspect = by_name.setdefault(name, CrashSuspect())
                 if run.alone or run.lapses or (len(names) == 1 and not run.alive):
                     suspect.alone.append(run.id)
-                    suspect.crashes = max(suspect.crashes, run.crashes + (run.alone and not run.alive))
+                    suspect.crashes = max(suspect.crashes, run.crashes + (run.alone and not run.is_working))
                     suspect.lapses = max(suspect.lapses, lapses)
                 else:
                     suspect.shared[run.id] = names

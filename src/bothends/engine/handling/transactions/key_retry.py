@@ -13,7 +13,7 @@ from functools import partial
 from itertools import takewhile
 
 from bothends.core.consuming import DeliveryOutcome, FailureDecision, InboxMessageState, KeyBlockReason, fingerprint_of_reason
-from bothends.engine.handling.transactions.commands import Commands, ControlCommand, Released, Superseded, begin_with
+from bothends.engine.handling.transactions.commands import Commands, ControlCommand, NotBegun, Released, Superseded, begin_with
 from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.delivery import (
     DecodeStatus,
@@ -167,8 +167,18 @@ class ParkedKeyRetrier(MessageProcessorBase):
         # A message that must not run may block the key, so it is settled in a transaction of its own. A gate may have marked it
         # only after ``part`` was selected.
         part = list(takewhile(lambda delivery: delivery.is_runnable, part)) or part[:1]
-        if not self.config.policy.may_repeat_runs and part[0].is_runnable:
-            yield from execute_bookkeeping(self._count_crash_in_advance(part[0]))
+        if self.config.policy.may_repeat_runs or not part[0].is_runnable:
+            yield from self._run_and_commit(part)
+            return
+        yield from execute_bookkeeping(self._store_crashes(part[0], 1))
+        try:
+            yield from self._run_and_commit(part)
+        except NotBegun:
+            yield ControlCommand.ROLLBACK
+            yield from execute_bookkeeping(self._store_crashes(part[0], 0))
+            raise
+
+    def _run_and_commit(self, part: Sequence[Delivery]) -> Commands[None]:
         writes = _KeyRetryWrites()
         transaction, taken = yield from execute_bookkeeping(self._begin_and_take_parked(part))
         runs: list[Delivery] = []
@@ -199,14 +209,14 @@ class ParkedKeyRetrier(MessageProcessorBase):
         yield from self.inbox.take_out(self.config.number, [delivery.name])
         yield from note_dropped(self.config.store.admin, self.config.number, [delivery.name])
 
-    def _count_crash_in_advance(self, delivery: Delivery) -> Commands[None]:
+    def _store_crashes(self, delivery: Delivery, crashes: int) -> Commands[None]:
         """Commits a crash count for a parked message before a run that must not repeat. If this run is interrupted, the next
         worker sees that count and does not run the message again. It is the counterpart of acknowledging a record before it
-        runs."""
+        runs. The count is taken back if the handler is not called after all."""
         assert delivery.stored is not None
         if not (yield from begin_with(self.inbox.hold(self.config.number, self.lease))):
             raise Released("another worker holds the key's lease")
-        yield from self.inbox.postpone(self.config.number, delivery.stored._replace(crashes=1))
+        yield from self.inbox.postpone(self.config.number, delivery.stored._replace(crashes=crashes))
         yield ControlCommand.COMMIT
 
     def _begin_and_take_parked(self, part: Sequence[Delivery]) -> Commands[tuple[str, set[Delivery]]]:

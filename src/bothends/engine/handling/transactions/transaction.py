@@ -6,6 +6,7 @@ select, gates ─▶ start marker ─▶ BEGIN ─▶ handlers ─▶ commit che
 
 from __future__ import annotations
 
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from itertools import repeat
@@ -17,7 +18,7 @@ from bothends.engine.handling.transactions.blame import FailingMessageIsolator
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, NotBegun, Released, Superseded, commit_with
 from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspect
-from bothends.engine.handling.transactions.delivery import Delivery
+from bothends.engine.handling.transactions.delivery import Delivery, ParkInWaitQueueDecision
 from bothends.engine.handling.transactions.gates import AdmissionGateChain, GatePermissionExpired
 from bothends.engine.handling.transactions.handler_calls import (
     DEADLOCK,
@@ -49,6 +50,8 @@ from bothends.stores.inbox_types import StartMarkerGone
 BATCH_LOCK_TIMEOUT_MS = 20
 """Milliseconds for which a statement of a batch waits for a lock. Then the batch is rolled back, which frees its own
 locks, and goes on in smaller parts."""
+_UNTIL_RESUMED = ParkInWaitQueueDecision("paused", "the consumer was paused")
+"""No gate has this wait queue, so its keys are woken as soon as handlers may begin again."""
 _PROCESSED = repeat(DeliveryOutcome.PROCESSED)
 _IGNORED = repeat(DeliveryOutcome.IGNORED)
 
@@ -165,12 +168,10 @@ class MessageProcessorBase(ABC):
         # If runs must not repeat, count an interrupted run as failed before the fence. The fence may give the message back, and
         # it would then start afresh and run a second time.
         self.blame.fail_if_run_must_not_repeat(head)
+        if (pause := self.config.pause_reader) is not None and time.monotonic() > pause.trusted_until_s:
+            yield from execute_bookkeeping(pause.read())
         if not (yield ControlCommand.FENCE):
-            if (head.failure is None and head.waiting is None) or not head.begun:
-                raise NotBegun
-            # No more handlers may begin, but this message has already run, so store its outcome. If a slow handler always lost
-            # its partition and its failure were dropped, its attempts would never run out.
-            part = part[:1]
+            part = self._select_without_runs(part)
         suspect = self._suspect = self.config.suspects.get(head.name) if head.waiting is None else None
         self.calls.reset(part)
         self._after_transaction = []
@@ -226,6 +227,21 @@ class MessageProcessorBase(ABC):
             yield from self.blame.handle_failed_call(late_failure.deliveries, late_failure.error)
             self.discarded_runs.runs.append(late_failure.deliveries)
             self.discarded_runs.rolled_back("a handler in the same transaction has failed")
+
+    def _select_without_runs(self, part: Sequence[Delivery]) -> Sequence[Delivery]:
+        """Returns the messages that must be stored although no more handlers may begin. Raises NotBegun if all can be given
+        back."""
+        head = part[0]
+        if self.config.policy.acknowledges_first and head.stored is None:
+            # The broker will not deliver this record again, so it would be lost if the worker stopped during a pause. A crash
+            # suspect is not parked, but stored as failed.
+            if head.is_runnable and self.config.suspects.get(head.name) is None:
+                head.waiting = _UNTIL_RESUMED
+        # A message that has already run has its outcome stored. If a slow handler always lost its partition and its failure
+        # were dropped, its attempts would never run out.
+        elif (head.failure is None and head.waiting is None) or not head.begun:
+            raise NotBegun
+        return part[:1]
 
     def _finish_transaction(self, part: Sequence[Delivery], suspect: CrashSuspect | None) -> Commands[None]:
         """Cleans up after a transaction: ends a crash suspect's isolation, finishes the work of the hooks, and reports
