@@ -14,6 +14,7 @@ from bothends.brokers.contract import BatchReport, Outgoing, Publisher
 from bothends.cli.status import _print_outbox
 from bothends.core.lanes import lane
 from bothends.engine.relay.events import PublishingPausedNotice, PublishingResumed, RelayRegistered
+from bothends.engine.relay.handover import STANDBY_PING_EVERY_S
 from bothends.errors import Blame
 from bothends.stores.steps import run
 from tests.engine.relay.conftest import NEVER_S, Rig, Running
@@ -147,7 +148,6 @@ def test_a_relay_that_is_cut_off_hands_over_and_rejoins(pair: Pair) -> None:
     rig = pair.rig
     pair.add_to_each_key()
     rig.until(pair.all_arrived_in_order)
-    assert pair.second_route.pings == 0 or not rig.stage, "the broker is pinged although no relay is paused"
     pair.cut_off_first()
     pair.add_to_each_key()
     rig.until(pair.all_arrived_in_order)
@@ -235,7 +235,7 @@ def test_a_relay_without_a_broker_of_its_own_is_given_nothing(sqlite: Rig) -> No
 
 def test_a_relay_of_an_earlier_release_is_given_nothing(sqlite: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """It is shown as ok for as long as it has nothing to publish, and never pings for other relays."""
-    monkeypatch.setattr("bothends.engine.relay.handover.RelayHandover.ping_for_others", lambda *_, **__: None)
+    monkeypatch.setattr("bothends.engine.relay.handover.RelayHandover.ping_if_due", lambda *_, **__: None)
     pair = Pair(sqlite)
     pair.first_route.down.set()
     pair.add_to_each_key()
@@ -282,6 +282,26 @@ def test_operators_learn_which_relay_is_cut_off(
     pair.first_route.restore()
     sqlite.until(lambda: not of_outbox("outbox", pair.status()))
     assert [sum(event in line for line in caplog.messages) for event in ("relay_handed_over", "relay_rejoined")] == [1, 1]
+
+
+@pytest.mark.needs("postgresql")
+def test_operators_learn_of_a_standby_that_is_cut_off(pg_log: Rig) -> None:
+    pg_log.haste.setattr("bothends.engine.relay.handover.STANDBY_PING_EVERY_S", 0.05)
+    pair = Pair(pg_log)
+    pair.second_route.down.set()
+    [finding] = pg_log.until(lambda: of_outbox("outbox", pair.status()))
+    assert finding.what.startswith("relay second is paused")
+    assert pair.second_route.pings >= 3, "one lost packet raises an alarm"
+    pair.second_route.restore()
+    pg_log.until(lambda: not of_outbox("outbox", pair.status()))
+    assert len(pair.first.saw(RelayRegistered)) == 1
+
+
+def test_relays_that_have_lanes_send_no_pings_while_none_is_paused(sqlite: Rig) -> None:
+    pair = Pair(sqlite)
+    renewals = pair.second.relay.loop_count
+    sqlite.until(lambda: pair.second.relay.loop_count > renewals + STANDBY_PING_EVERY_S)
+    assert (pair.first_route.pings, pair.second_route.pings) == (0, 0)
 
 
 def test_operators_learn_of_a_relay_that_starts_without_a_route(sqlite: Rig) -> None:

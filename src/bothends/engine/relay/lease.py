@@ -223,7 +223,8 @@ class LeasedRelayLoop:
             return
         if not stopping and not self._breaker.open and self._source.wait_for_events(self._wake_up, duty_at):
             return
-        if self._pipeline.window or self._retries.rows_in_flight:
+        # A paused relay polls its publisher only once in each iteration, because that can take seconds and delay the next ping.
+        if (self._pipeline.window or self._retries.rows_in_flight) and not self._breaker.open:
             if self._pipeline.pending_count() and not self._pipeline.failure:
                 if not self._pipeline.has_room or stopping:
                     left_s = _REPORT_WAIT_S
@@ -379,10 +380,7 @@ class LeasedRelayLoop:
     def _compare_broker_access(self, now: float, survey: RelayLeaseRenewalResult) -> None:
         if self._breaker.open:
             self._handover.watch_others(now)
-            return
-        error = self._handover.ping_for_others(now, others_are_paused=survey.has_paused)
-        # A relay that has lanes notices an outage when it publishes, and one slow ping must not interrupt it.
-        if error is not None and not self._pipeline.fetcher.lanes:
+        elif error := self._handover.ping_if_due(now, others_are_paused=survey.has_paused):
             self._pause_for_broker_failure(error)
 
     def _hand_over(self) -> None:
