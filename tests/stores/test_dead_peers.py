@@ -209,6 +209,14 @@ def test_the_server_watches_a_session_also_after_a_reset(postgresql_url: str, op
     assert client.execute(Sql(SERVER)).rows == [WATCHED]
 
 
+def test_the_server_watches_a_replication_connection(pg_database: str) -> None:
+    with closing(open_store(pg_database).replicate(name="test")) as log:
+        log.create(f"watched_{log._connection.backend_pid}", keeps=False)
+        until(log.answer)
+        log.send(SERVER)
+        assert until(log.answer) == [tuple(map(str, WATCHED))]
+
+
 def test_shorter_settings_of_the_server_and_those_of_the_url_stay(pg_database: str, opened: Callable[..., Client]) -> None:
     admin = opened(pg_database)
     for setting in ("tcp_keepalives_idle = 3", "tcp_keepalives_count = 50"):
