@@ -81,8 +81,9 @@ def wait_until_still(worker: Worker) -> None:
 def test_fetched_messages_wait_for_the_end_of_a_pause(desk: Desk, broker: MemoryBroker, effects: bool) -> None:
     mailing = Mailing(desk)
     desk.declare(mailing.send, effects=effects, timeout_s=HANG_S)
-    publish(broker, desk, [(id, "a") for id in IDS])
     with working(desk, broker, transaction_s=HANG_S) as worker:
+        worker._batch_sizer.record_call("order.placed", 0.0)  # so that the messages share a batch
+        publish(broker, desk, [(id, "a") for id in IDS])
         mailing.pause_in_first_run(worker)
         assert (mailing.runs, desk.rows("id", "inbox"), desk.rows("id", "runs")) == ([("1", 1)], [("1",)], [])
         mailing.switch(paused=False)
