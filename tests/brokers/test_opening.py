@@ -79,6 +79,13 @@ def test_credentials_and_options_go_to_the_client() -> None:
     assert settings["bootstrap.servers"] == "h:1"
 
 
+def test_kafka_clients_leave_a_silent_connection_after_half_a_minute_unless_the_url_says_otherwise() -> None:
+    from bothends.brokers.kafka.client import common_settings
+
+    assert common_settings("kafka://h:1", {}).get("socket.timeout.ms") == 30_000
+    assert common_settings("kafka://h:1/?socket.timeout.ms=90000", {})["socket.timeout.ms"] == "90000"
+
+
 @pytest.mark.parametrize(
     "url",
     [

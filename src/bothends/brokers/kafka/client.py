@@ -79,6 +79,9 @@ _COMMON_DEFAULTS: dict[str, Any] = {
     "reconnect.backoff.ms": 50,
     "reconnect.backoff.max.ms": 1_000,
     "socket.keepalive.enable": True,
+    # A client leaves a silent connection only when a request on it has taken this long, however short our own wait for the
+    # answer was. This is Java's default. With librdkafka's, a broker that has moved stops relays and workers for a minute.
+    "socket.timeout.ms": 30_000,
     "socket.nagle.disable": True,
     # The client would log each try to connect, dozens a second while a broker is away; telemetry.outages reports an outage
     # once. To debug, add ?log_level=7 to the URL: the client then writes to stderr.
