@@ -39,9 +39,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     # The tests install their servers themselves, on Debian 12 as root. They kill processes, so an init must reap those.
+    # The area `network` makes namespaces, which an ordinary container forbids.
     container:
       image: debian:12
-      options: --init --shm-size 1g
+      options: --init --shm-size 1g ${{ matrix.target == 'test-network' && '--privileged' || '' }}
     strategy:
       fail-fast: false
       matrix:
@@ -51,7 +52,7 @@ jobs:
         run: |
           apt-get update
           apt-get install --yes --no-install-recommends \
-            bzip2 ca-certificates curl git make maven openjdk-17-jdk-headless procps python3 python3-venv
+            bzip2 ca-certificates curl git iproute2 make maven openjdk-17-jdk-headless procps python3 python3-venv
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0  # the tests of upgrades run earlier releases

@@ -42,6 +42,19 @@ def test_in_ci_a_missing_service_fails_and_missing_order_data_does_not(project, 
     result.stdout.fnmatch_lines(["*BOTHENDS_TEST_POSTGRESQL_URL not set: with CI=true a missing service is a failure*"])
 
 
+@pytest.mark.parametrize("ci", ["", "true"])
+def test_without_namespaces_the_tests_between_hosts_are_reported_as_untested(suite, monkeypatch, ci):
+    suite.makepyfile("import pytest\n@pytest.mark.namespaces\ndef test_hosts(): raise AssertionError\ndef test_plain(): pass")
+    refusing = suite.path / "unshare"
+    refusing.write_text("#!/bin/sh\necho unshare failed: Operation not permitted >&2\nexit 1\n")
+    refusing.chmod(0o755)
+    monkeypatch.setenv("PATH", str(suite.path), prepend=":")
+    monkeypatch.setenv("CI", ci)
+    result = suite.runpytest_subprocess("-q")
+    result.assert_outcomes(passed=1, deselected=1)
+    result.stdout.fnmatch_lines(["not tested, because missing: network namespaces*"])
+
+
 def test_an_unknown_service_in_a_marker_is_an_error(project):
     project.makepyfile(test_other="import pytest\n@pytest.mark.needs('kafak')\ndef test_typo(): pass\n")
     result = project.runpytest_subprocess("-q")

@@ -18,7 +18,7 @@ from types import MappingProxyType
 import pytest
 
 from tests.ports import reserved_port
-from tests.suite.services import ROOT, needed_by
+from tests.suite.services import ROOT, used_by
 from tests.waiting import until
 
 sys.path.append(str(ROOT / "scripts"))
@@ -100,7 +100,7 @@ def postgresql18_url() -> Iterator[str]:
 @pytest.fixture(autouse=True)
 def _own_servers(request: pytest.FixtureRequest) -> Iterator[None]:
     """Starts them for tests that are only marked, and find the URL in the environment."""
-    needed = needed_by(request.node) & _SHARED.keys()
+    needed = used_by(request.node) & _SHARED.keys()
     for name in needed:
         request.getfixturevalue(f"{name}_url")
     durable = [_running[name] for name in needed & OWN if request.node.get_closest_marker("durable")]

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.network.hosts import can_make_hosts
 from tests.releases.listed import has_history
 
 ROOT = Path(__file__).parents[2]
@@ -51,9 +52,14 @@ def needed_by(item: pytest.Item) -> set[str]:
     return needed
 
 
+def used_by(item: pytest.Item) -> set[str]:
+    """Returns the running services that the test uses. A test in network namespaces needs only their programs."""
+    return set() if item.get_closest_marker("namespaces") else needed_by(item)
+
+
 def served_by(item: pytest.Item) -> set[str]:
-    """Returns what the test needs, by the names of ``scripts/services``."""
-    return {_SERVED_BY.get(service, service) for service in needed_by(item)}
+    """Returns what the test uses, by the names of ``scripts/services``."""
+    return {_SERVED_BY.get(service, service) for service in used_by(item)}
 
 
 def _missing(item: pytest.Item) -> set[str]:
@@ -78,6 +84,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "needs(*services): needs these services; see tests/suite/services.py")
     config.addinivalue_line("markers", "orders: needs the real order data; deselected where the folder is absent")
     config.addinivalue_line("markers", "history: runs the code of a release; deselected in a clone without git's history")
+    config.addinivalue_line("markers", "namespaces: runs its servers on hosts of its own; deselected where none can be made")
 
 
 @pytest.hookimpl(wrapper=True)
@@ -93,6 +100,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             missing.add("the order data")
         if item.get_closest_marker("history") and not has_history():
             missing.add("git's history")
+        if item.get_closest_marker("namespaces") and not can_make_hosts():
+            missing.add("network namespaces (they need root and iproute2)")
         config.stash[UNTESTED] |= missing
         (deselected if missing else kept).append(item)
     if deselected:
