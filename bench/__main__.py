@@ -39,6 +39,7 @@ NAMES = (
     "embedded",
     "idempotency",
     "kill",
+    "network",
     "rebalance",
     "failing_key",
     "urgent",

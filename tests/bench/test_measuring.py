@@ -19,6 +19,7 @@ from bench.backlog import growth as memory_growth
 from bench.backlog import rates
 from bench.children import Sample, child
 from bench.kill import KINDS, LEFT
+from bench.network import CASES
 from bench.peers.rounds import Sizes
 from bench.replicas.wire import wire
 from bench.sections import SECTIONS
@@ -199,6 +200,7 @@ GOALS = {
     "growth": [1.1] * 3,
     "pinned": [1.5] * 3,
     "kill": [5, 10, 0],
+    "network": [30, 45, 0, 0],
     "rebalance": [0],
     "embedded": [],
     "scale": [],
@@ -229,6 +231,7 @@ SMALLER: dict[str, dict[str, Any]] = {
     "keeping": {"QUICK": (300, 60, 5, 900)},
     "pinned": {"RATE": 50},
     "kill": {"RATE_QUICK": 50, "KINDS": {name: KINDS[name] for name in ("relay", "worker_supervisor", LEFT)}},
+    "network": {"CASES": {name: CASES[name] for name in ("failover", "route_redis")}},
     "rebalance": {"RATE": 100},
     "scale": {},
     "upgrade": {},
@@ -254,7 +257,10 @@ def test_each_handler_of_consumers_gets_a_rate_without_the_peers(handler: str) -
 
 
 @pytest.mark.needs("postgresql", "kafka", "amqp", "redis", "mqtt", "sqs", "pubsub", "servicebus", "pgbouncer")
-@pytest.mark.parametrize("name", [name for name in NAMES if name != "consumers"])  # tested above
+@pytest.mark.parametrize(
+    "name",
+    [pytest.param(name, marks=[pytest.mark.namespaces] * (name == "network")) for name in NAMES if name != "consumers"],
+)  # `consumers` is tested above
 def test_the_smallest_run_yields_what_is_documented(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     bench = importlib.import_module(f"bench.{name}")
     for constant, value in SMALLER[name].items():
@@ -275,6 +281,7 @@ def test_the_smallest_run_yields_what_is_documented(name: str, monkeypatch: pyte
     elif name in SECTIONS and name not in (
         "worker",
         "kill",
+        "network",
         "celery_calls",
     ):  # these ran with fewer kinds than their tables have
         assert page._filled(SECTIONS[name], found).count("\n") == SECTIONS[name].count("\n")
