@@ -483,9 +483,9 @@ session timeout in the last row. No event was lost, and {doubled} events took ef
     "network": """\
 ## Network failures
 
-Hosts in network namespaces run with default settings, and a router drops their packets without a reset. The pause lasts from the
-fault, or from the standby's promotion, until events of all {keys} keys have had their effects, in {rounds} rounds. No event was
-lost, doubled or overtaken. A real failover also needs time to detect the fault and promote the standby.
+Hosts in network namespaces run with default settings, and a router drops their packets without a reset. The pause lasts from
+the fault, or from the standby's promotion, until events of all {keys} keys have had their effects, in {rounds} rounds. No event
+was lost, doubled or overtaken. A real failover also needs time to detect the fault and promote the standby.
 
 | Fault | Pause, s |
 |---|---|
@@ -499,8 +499,8 @@ lost, doubled or overtaken. A real failover also needs time to detect the fault 
 | the same with Redis | {address_redis_s:spread} |
 
 For {slow_s} s, two hosts reach PostgreSQL with a round trip of {slow_round_trip_ms} ms, and {loss_percent} % of the packets are
-lost in each direction. In that time, {slow_leases_moved} leases moved and {slow_connections_cut} connections were cut. The slowest
-event took {slow_longest_s} s.
+lost in each direction. In that time, {slow_leases_moved} leases moved and {slow_connections_cut} connections were cut. The
+slowest event took {slow_longest_s} s.
 """,
     "rebalance": """\
 ## Rebalances

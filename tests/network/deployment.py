@@ -168,7 +168,7 @@ class Deployment:
         return self.database.rows(query, last)[0][0]
 
     def see_events_flow(self) -> None:
-        """Places an order for each customer, and keeps up the load until these and all earlier orders have had their effects."""
+        """Places an order for each customer, and keeps up the load until these and all earlier orders have their effects."""
         last = max(self.place() for _ in range(CUSTOMERS))
         self.until(lambda: not self.waiting(last), under_load=True)
 

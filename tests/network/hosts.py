@@ -1,7 +1,7 @@
 """Hosts in Linux namespaces, joined by a router that can drop their packets without a reset or an ICMP message.
 
 The namespaces have no names and no link to the machine's own network. Each host's first process waits for the end of its input.
-When it ends, the kernel kills the host's other processes and removes its interfaces, so nothing is left even if the test is killed.
+When it ends, the kernel kills the host's other processes and removes its interfaces, even if the test was killed.
 """
 
 import contextlib
