@@ -28,6 +28,7 @@ class WorkerQueriesConformance(StoreConformanceBase):
         """Fails: an idle worker sleeps through a retry, or polls without a pause while a key is held."""
         idle = _news(work, consumer)
         assert (idle.paused, idle.has_parked, idle.due_s) == (False, False, None)
+        assert work.do(work.store.hosts.is_paused(consumer)) is False
         self.park(work, consumer, message("m1"), state="held")
         held = _news(work, consumer)
         assert (held.has_parked, held.due_s) == (True, None)
