@@ -253,6 +253,7 @@ class InboxConformance(StoreConformanceBase):
             for _ in range(2):
                 work.do(sessions.end(session))
         assert session not in [heartbeat.session for heartbeat in work.do(sessions.heartbeats())]
+        assert session is None or work.do(sessions.find_lock_wait([session], 0.0)) is None, "an ended session waits for no lock"
         assert self.process(work, consumer, "m1", lock_timeout_ms=None) == {("shop", "m1")}
 
     def session_number(self, work: Work) -> int:
