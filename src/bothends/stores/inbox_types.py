@@ -85,6 +85,8 @@ class UnfinishedHandlerRun(NamedTuple):
     age_s: float = 0.0
     is_frozen: bool = False
     """Whether the worker's process exists, but its heartbeats have ended."""
+    is_disconnected: bool = False
+    """Whether the worker counts as dead only because it has no connection. Its process is on another machine."""
 
     @property
     def is_working(self) -> bool:

@@ -204,6 +204,20 @@ def test_taking_over_a_begun_retry_counts_as_a_crash_unless_the_database_was_dow
     assert (desk.effects(), desk.rows("message_id, reason", "dead_letters")) == expected
 
 
+@only_sqlite
+def test_a_lock_does_not_excuse_the_death_of_a_process(desk: Desk, broker: Broker, other: Other) -> None:
+    """On SQLite, each long run locks the database for the other workers."""
+    desk.declare(lambda event, ctx: desk.note(ctx), timeout_s=HANG_S, retry=Retry(crashes=1))
+    other.begins("1", alone=True)
+    publish(broker, desk, [("1", "a")])
+    with working(desk, broker) as worker:
+        until(lambda: waits(worker))
+        interrupt_the_database(desk, worker.host)
+        other.close()
+        until(lambda: lag(desk, broker) == 0)
+    assert (desk.effects(), desk.rows("message_id, reason", "dead_letters")) == ([], [("1", "worker_lost")])
+
+
 def reset_to_the_end(desk: Desk, broker: Broker) -> None:
     database, to = AdminDatabase("shop", desk.store, desk.connection), StartAt("latest")
     row = database.ask(consumer_row(desk.store.admin, desk.config.consumer.name))

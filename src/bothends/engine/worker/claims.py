@@ -5,7 +5,7 @@ until the marker is gone. If the other worker dies or freezes instead, or the ma
 suspects. Claims only avoid duplicate work: without them the inbox would still let only one run commit.
 
 After a database outage, every worker looks dead or frozen until it has connected again. So a run that began before an outage is
-never charged with a crash.
+charged with a crash only if its process is known to have ended.
 """
 
 import math
@@ -85,9 +85,11 @@ class OtherWorkersClaims:
         return assignment is not None
 
     def _excuse_outage(self, run: UnfinishedHandlerRun, read_at_s: float) -> UnfinishedHandlerRun:
-        """Returns the marker as that of a working process, if the database has been unavailable since its run began."""
+        """Returns the marker as that of a working process, if the database has been unavailable since its run began. A
+        process that has ended is not excused: on SQLite, the run itself may have caused the outage, and would do so again."""
         has_met_outage = self._shared.host.clock.outage_at_s >= read_at_s - run.age_s
-        return run._replace(alive=True, is_frozen=False) if has_met_outage else run
+        may_be_working = run.alive or run.is_disconnected
+        return run._replace(alive=True, is_frozen=False) if has_met_outage and may_be_working else run
 
     def _select_claims(self, runs: Sequence[UnfinishedHandlerRun]) -> list[UnfinishedHandlerRun]:
         """Returns the start markers that still count as claims, because their run may yet commit.

@@ -323,8 +323,9 @@ class InboxSteps(RateLimitSteps):
         for id, name, messages, alone, crashes, lapses, age_s, connected in reversed(result.rows):
             alive = bool(connected if local_liveness[name] is None else local_liveness[name])
             is_frozen = alive and connected is not None and not connected
+            is_disconnected = local_liveness[name] is None and connected is not None and not connected
             marker = UnfinishedHandlerRun(id, name, messages, bool(alone), crashes, alive, lapses, float(age_s), is_frozen)
-            markers.append(marker)
+            markers.append(marker._replace(is_disconnected=is_disconnected))
         return markers
 
     # The handler transaction
