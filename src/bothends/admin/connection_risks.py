@@ -51,7 +51,7 @@ def _pool_size_risk(database: AdminDatabase, consumers: Sequence[Consumer], sett
     running = database.ask(_count_worker_processes(database.store.admin))
     workers = (
         f"{handlers + _BACKGROUND_TRANSACTIONS} connections in transaction mode or {handlers + _BACKGROUND_SESSIONS} in "
-        f"session mode for each worker process ({running} now running), "
+        f"session mode for each worker process ({running} now running, plus any that a deployment adds), "
     )
     return ConfigurationRisk(
         "warning",
