@@ -11,6 +11,7 @@ from django.db import IntegrityError, close_old_connections, connection, connect
 from django.db.backends.signals import connection_created
 from bothends import Retry
 from bothends.django import outbox, service
+from bothends.django.orm import ORM
 from shop.events import OrderPlaced
 from shop.models import Effect
 
@@ -36,6 +37,8 @@ def retried(ctx):
     transaction.on_commit(lambda: note(f"committed in attempt {ctx.attempt}"))
     transaction.on_commit(lambda: 1 / 0)
     transaction.on_commit(lambda: note("after a failed callback"))
+    before = ORM.get().callback_count
+    transaction.on_commit(lambda: note(f"callbacks begun: {ORM.get().callback_count - before}"))
     outbox.add(OrderPlaced("caused"))
     assert ctx.attempt == 3
 
@@ -132,6 +135,7 @@ EFFECTS = [
     "after a failed callback",
     "after_setting",
     "batch",
+    "callbacks begun: 4",
     "calls",
     "caused: False",
     "caused: True",

@@ -330,6 +330,7 @@ class DjangoOrm(OrmAdapter):
             with self._sparing_others():
                 run.choose(connections[self._alias])
                 for callback in run.due(committed=committed):
+                    self.callback_count += 1
                     if not callback():
                         self._close_old()
         _THREAD.is_aging = self._close_old()

@@ -16,6 +16,7 @@ import pytest
 
 from bothends import Retry
 from bothends.admin.health import of_consumer
+from bothends.base.contexts import RUNNING
 from bothends.brokers.memory import MemoryBroker
 from bothends.engine.handling.running.orm import OrmAdapter
 from bothends.engine.worker.events import BatchHandled
@@ -68,6 +69,40 @@ def test_a_callback_that_hangs_is_reported_while_other_messages_flow_and_is_not_
         assert (desk.effects(), retirement.is_asked) == (["1", "2", "3", "4", "5"], False)
         time.sleep(35)
         assert (stalled(desk), lag(desk, broker)) == ([], 0)
+
+
+def test_callbacks_that_end_one_after_another_do_not_hang(desk: Desk, broker: MemoryBroker) -> None:
+    found = list[str | None]()
+
+    class WithCallbacks(OrmAdapter):
+        def leave(self, *, committed: bool) -> None:
+            while self.callback_count < 5:
+                self.callback_count += 1
+                time.sleep(20)
+
+    desk.service.orm = lambda consumer: WithCallbacks()
+    desk.declare(lambda event, ctx: None, timeout_s=TIMEOUT_S)
+    with working(desk, broker, lease_s=4):
+        for _ in range(2):
+            time.sleep(45)
+            found.append(status_of(desk)["stalled_by"])
+    assert found == [None, None]
+
+
+def test_a_run_whose_timeout_is_extended_is_not_overdue(desk: Desk, broker: MemoryBroker) -> None:
+    """As for an ``async def`` task of Django, while another task blocks their event loop."""
+    retirement = Retirement()
+
+    def handler(event: Placed, ctx: Any) -> None:
+        for _ in range(18):
+            time.sleep(5)
+            RUNNING.get().runner.permit.extend_timeout(5)
+        desk.note(ctx)
+
+    desk.declare(handler, timeout_s=TIMEOUT_S)
+    with working(desk, broker, retire_process=retirement, lease_s=4):
+        time.sleep(100)
+    assert (desk.effects(), retirement.is_asked) == (["1"], False)
 
 
 def test_a_process_that_retires_does_not_wait_for_the_run_that_hangs(desk: Desk, broker: MemoryBroker) -> None:

@@ -4,8 +4,9 @@ A timeout cannot end everything: a coroutine may ignore its cancellation or bloc
 interruption, and decoding and ``on_commit`` callbacks have no timeout. Such a run is *overdue*. It is reported to ``health``,
 and its process retires without waiting for it. A callback is only reported, because it would be lost with its process.
 
-A slot's time starts anew with each work item, each handler call and each deliberate pause, such as that for a limit or an
-outage. Waiting for a connection does not count, nor does time in which this process was frozen or the database did not answer.
+A slot's time starts anew with each work item, each handler call, each callback, each extension of a timeout, and each
+deliberate pause, such as that for a limit or an outage. Waiting for a connection does not count, nor does time in which this
+process was frozen or the database did not answer.
 """
 
 import time
@@ -37,13 +38,16 @@ class _SlotProgress:
     """What a slot was last seen doing, and for how many seconds that has not changed."""
 
     work: HandlerWorkItem
-    entered_s: float
-    pauses: int
+    step: tuple[float, ...]
     still_s: float = 0.0
 
     def is_current(self, slot: HandlerSlot) -> bool:
-        work = slot.permit.work
-        return work is self.work and (work.entered_s, slot.permit.pauses) == (self.entered_s, self.pauses)
+        return slot.permit.work is self.work and _read_step(slot) == self.step
+
+
+def _read_step(slot: HandlerSlot) -> tuple[float, ...]:
+    """Returns a value that changes whenever the slot's time starts anew within a work item."""
+    return slot.permit.work.entered_s, slot.permit.pauses, slot.runner.count_callbacks()
 
 
 class _OverdueRun(NamedTuple):
@@ -103,7 +107,7 @@ class OverdueRunWatcher:
         work = slot.permit.work
         progress = self._progress.get(slot)
         if progress is None or not progress.is_current(slot):
-            return _SlotProgress(work, work.entered_s, slot.permit.pauses)
+            return _SlotProgress(work, _read_step(slot))
         if work.waits_since_s is None:
             progress.still_s += passed_s
         return progress

@@ -47,7 +47,8 @@ class WorkerFencingCheck(RunAndCommitFencingCheck):
         self._while_waiting = meanwhile
         self.is_in_user_code = False
         self.pauses = 0
-        """How often the slot has paused on purpose. While this grows, its work item is waiting, and does not hang."""
+        """How often the slot has paused on purpose, or had its timeout extended. While this grows, its work item is waiting,
+        and does not hang."""
         # The built-in consumer of replies is never blocked by a crash suspect, because the exclusive run may be waiting for a
         # reply.
         self.isolation = CrashSuspectIsolation() if shared.config.consumer.built_in else shared.isolation
@@ -159,6 +160,7 @@ class WorkerFencingCheck(RunAndCommitFencingCheck):
     def extend_timeout(self, seconds: float) -> None:
         with self._lock:
             self.work.deadline_s += seconds
+            self.note_pause()
         deadline.postpone(self.work, seconds)
 
     def may_commit(self) -> bool:

@@ -23,6 +23,9 @@ class OrmAdapter:
     An implementation must never commit, roll back or close the connection.
     """
 
+    callback_count = 0
+    """How many callbacks ``leave`` has begun. Other threads read this, to tell many slow callbacks from one that hangs."""
+
     def connection_class(self, guarded: type[Guard]) -> type[Guard]:
         """Returns the class of the connection. A subclass of ``guarded`` may open it with options that the ORM needs."""
         return guarded

@@ -431,6 +431,10 @@ class HandlerConnectionManager(ABC, Generic[K]):
             finally:
                 self.is_in_callbacks = False
 
+    def count_callbacks(self) -> int:
+        """Returns how many callbacks the current ORM adapter has begun. Any thread may call this."""
+        return 0 if (orm := self._orm) is None else orm.callback_count
+
     def _reconnect(self, old: ConnectionWithOrmAdapter[K]) -> Calls[None]:
         """Replaces the connection after a handler has left state on it that cannot be reset: SQLite settings, or objects in a
         PostgreSQL session. If the connection is not borrowed, the new one is opened before the old one is closed, because an
