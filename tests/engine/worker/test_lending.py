@@ -199,7 +199,6 @@ def has_settled(process: Process, desk: Desk, share: int) -> bool:
 def test_one_warning_names_the_lock_for_all_consumers(
     process: Process, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(connection_waits, "_SAMPLE_EVERY_S", 0.0)
     monkeypatch.setattr(connection_waits, "LONG_S", HANG_S)
     desks = [process.consumer(lambda event, ctx: ctx.connection.execute("select from stock"), connections=2) for _ in range(3)]
     with psycopg.connect(process.store.url, application_name="alembic") as migration:

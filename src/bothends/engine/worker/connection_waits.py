@@ -22,7 +22,6 @@ LOCKED_S = 2.0
 REPORT_EVERY_S = 10.0
 _LASTS_S = 30.0
 """Seconds for which a warning is shown unless it is renewed. This is short, because it names a process that may have ended."""
-_SAMPLE_EVERY_S = 0.5
 _GAP_S = 2.0
 """Seconds without a waiting handler that end a period of waiting."""
 _NAMES_MAX = 5
@@ -44,15 +43,13 @@ class PoolWaitMonitor:
         self._lent: list[LentConnection] = []
         self._starved: set[Hashable] = set()
         """The consumers that wait for a connection, if the waiting has lasted for ``LONG_S``."""
-        self._sample_at_s = self._report_at_s = self._waiting_since_s = self._last_wait_seen_s = -math.inf
+        self._report_at_s = self._waiting_since_s = self._last_wait_seen_s = -math.inf
         self._lasts_until_s: dict[str, float] = {}
         """For each kind of warning, when the last one expires."""
 
     def is_due(self, consumer: Hashable, now_s: float) -> bool:
-        """Returns whether this consumer's maintenance round should call ``find_lock_wait`` and then ``report``. Must be called
-        about once a second. It is true for one of the delayed consumers, at most once in ``REPORT_EVERY_S``."""
-        if now_s >= self._sample_at_s:
-            self._sample(now_s)
+        """Returns whether this consumer's maintenance round should call ``find_lock_wait`` and then ``report``. It is true
+        for one of the delayed consumers, at most once in ``REPORT_EVERY_S``."""
         if now_s < self._report_at_s:
             return False
         if consumer not in self._starved and not any(one.consumer == consumer and one.held_s >= LONG_S for one in self._lent):
@@ -60,8 +57,8 @@ class PoolWaitMonitor:
         self._report_at_s = now_s + REPORT_EVERY_S
         return True
 
-    def _sample(self, now_s: float) -> None:
-        self._sample_at_s = now_s + _SAMPLE_EVERY_S
+    def sample(self, now_s: float) -> None:
+        """Notes which consumers have connections, and which wait. Must be called about once a second."""
         self._lent = self._lender.lent()
         if waits_s := self._lender.longest_waits_s():
             if (since_s := now_s - max(waits_s.values())) > self._last_wait_seen_s + _GAP_S:

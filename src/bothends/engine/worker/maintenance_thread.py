@@ -135,6 +135,7 @@ class MaintenanceThread:
 
     def _poll_consumers(self, members: Sequence[ConsumerMaintenance]) -> None:
         began = time.monotonic()
+        self._host.connection_waits.sample(began)
         try:
             if (missed := self._heartbeat.error) is not None:
                 raise missed.with_traceback(None)
