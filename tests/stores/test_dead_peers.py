@@ -2,6 +2,7 @@
 
 import asyncio
 import ctypes
+import select
 import socket
 import struct
 from collections.abc import Callable, Iterator
@@ -20,6 +21,7 @@ from bothends.stores.postgresql import tcp
 from bothends.stores.postgresql.dialect import POSTGRESQL
 from bothends.stores.postgresql.log_tables import BrokerDatabaseConnection
 from bothends.stores.postgresql.pooler import RESET_ALL
+from bothends.stores.postgresql.wal.pgoutput import PgOutputDecoder
 from bothends.stores.steps import Sql
 from tests.platforms.test_proxies import DIRECT, Proxy
 from tests.suite.pgbouncer import on_each_session
@@ -101,6 +103,13 @@ def options_of(pgconn: Any) -> tuple[int, ...]:
     with socket.fromfd(pgconn.socket, socket.AF_INET, socket.SOCK_STREAM) as own:
         assert own.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
         return tuple(own.getsockopt(socket.IPPROTO_TCP, option) for option in OPTIONS)
+
+
+def silent_for_ms(pgconn: Any) -> int:
+    """Returns for how long no data has arrived, if some is waiting to be read."""
+    with socket.fromfd(pgconn.socket, socket.AF_INET, socket.SOCK_STREAM) as own:
+        [since_ms] = struct.unpack("52xI", own.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 56))
+        return since_ms if select.select([own], [], [], 0)[0] else 0
 
 
 def with_query(url: str, query: str) -> str:
@@ -215,6 +224,27 @@ def test_the_server_watches_a_replication_connection(pg_database: str) -> None:
         until(log.answer)
         log.send(SERVER)
         assert until(log.answer) == [tuple(map(str, WATCHED))]
+
+
+def test_a_relay_may_leave_its_replication_stream_unread(pg_database: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A relay reads no events while its broker is down. The server must not take that for a vanished host."""
+    monkeypatch.setattr("bothends.stores.postgresql.wal.replication.SENDER_TIMEOUT", "0")
+    for name in tcp._SERVER_KEEPALIVES:
+        monkeypatch.setitem(tcp._SERVER_KEEPALIVES, name, 1)  # the timeout is then two seconds
+    with closing(open_store(pg_database).replicate(name="test")) as log, psycopg.connect(pg_database, autocommit=True) as admin:
+        admin.execute("create publication unread")
+        pid = log._connection.backend_pid
+        log.create(slot := f"unread_{pid}", keeps=False)
+        until(log.answer)
+        log.start(slot, 0, "unread", PgOutputDecoder("unread", messages=True, covers=None))
+        until(lambda: log.answer() is not None)
+        admin.execute("select pg_logical_emit_message(true, 'unread', repeat('x', 16000000))")
+
+        def is_cut_off() -> bool:
+            return not admin.execute("select from pg_stat_activity where pid = %s", [pid]).rowcount
+
+        until(lambda: is_cut_off() or silent_for_ms(log._connection) > 4_000)
+        assert not is_cut_off()
 
 
 def test_shorter_settings_of_the_server_and_those_of_the_url_stay(pg_database: str, opened: Callable[..., Client]) -> None:

@@ -133,8 +133,11 @@ class ReplicationConnection:
         self._decoder = decoder
         name = publication.replace("'", "''").replace('"', '""')
         self.send(
+            # A relay reads nothing while its broker is down, and the timeout from ``create`` would take that for a dead client.
+            # ``wal_sender_timeout`` watches the stream instead.
+            "RESET tcp_user_timeout",
             f'START_REPLICATION SLOT "{slot}" LOGICAL {lsn_text(position)} '
-            f"(proto_version '1', publication_names '\"{name}\"', binary 'true', messages 'true')"
+            f"(proto_version '1', publication_names '\"{name}\"', binary 'true', messages 'true')",
         )
 
     # The stream
