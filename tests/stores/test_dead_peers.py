@@ -180,6 +180,19 @@ def test_a_large_write_waits_for_a_loaded_pooler(
     assert writing.result(HANG_S).tag == "INSERT 0 1"
 
 
+def test_connecting_works_in_a_test_suite_that_forbids_sockets(postgresql_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Plugins such as pytest-socket replace ``socket.socket``. That does not affect libpq, so such suites use PostgreSQL."""
+
+    def forbidden(*_: Any, **__: Any) -> None:
+        raise RuntimeError("a test tried to use socket.socket")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(socket, "socket", forbidden)
+        connection = open_store(postgresql_url).connect()
+    with closing(connection):
+        assert options_of(connection.driver.pgconn) == (4, 1, 6, 0)
+
+
 def test_a_unix_socket_needs_no_options() -> None:
     class Unix:
         info = ()

@@ -9,10 +9,11 @@ The options are set on the open socket, because only then does libpq tell which 
 
 from __future__ import annotations
 
+import _socket
 import socket
 import struct
 import sys
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Any
 
 TCP_DEFAULTS = {"keepalives_idle": 4, "keepalives_interval": 1, "keepalives_count": 6, "tcp_user_timeout": 10_000}
@@ -70,9 +71,10 @@ def _open_defaults(pgconn: Any) -> dict[str, int]:
     return {} if given.get("keepalives") == b"0" else {name: value for name, value in TCP_DEFAULTS.items() if name not in given}
 
 
-def _socket_of(pgconn: Any) -> socket.socket:
-    """Returns a duplicate of the connection's socket, so that closing it leaves libpq's descriptor open."""
-    return socket.fromfd(pgconn.socket, socket.AF_INET, socket.SOCK_STREAM)
+def _socket_of(pgconn: Any) -> closing[_socket.socket]:
+    """Returns a duplicate of the connection's socket, so that closing it leaves libpq's descriptor open. It is not a
+    ``socket.socket``, since test suites replace that class to forbid network access from Python."""
+    return closing(_socket.socket(socket.AF_INET, socket.SOCK_STREAM, 0, _socket.dup(pgconn.socket)))
 
 
 def watching_client(pgconn: Any, backend_pid: int) -> str:
