@@ -188,12 +188,16 @@ def _of_celery_calls(name: str, status: OutboxNumbers) -> list[HealthFinding]:
     topics = [topic["topic"] for topic in held]
     listed = ", ".join(topics[:3]) + (f" and {len(topics) - 3} more" if len(topics) > 3 else "")
     reason = _reason_of(topics, status["relays"]) or "Celery's broker did not accept them"
+    # Relays hand no work over for Celery's broker, so the operator must know which of them is affected.
+    affected = [relay["name"] for relay in status["relays"] if _reason_of(topics, [relay])]
+    where = f" on the host of relay {affected[0]}" if affected else ""
+    way_out = "; if only that host is cut off, stop that relay" if 0 < len(affected) < len(status["relays"]) else ""
     return [
         HealthFinding(
             name,
             f"Celery calls are held in the outbox ({listed}): {reason}",
-            "check that Celery's broker is reachable (`bothends doctor`) and that the queue is not full; the relay retries "
-            "automatically",
+            f"check that Celery's broker is reachable (`bothends doctor`{where}) and that the queue is not full; the relay "
+            f"retries automatically{way_out}",
             "topic_unavailable",
             max(topic["oldest_age_s"] or 0.0 for topic in held),
         )
