@@ -2,24 +2,31 @@
 
 from __future__ import annotations
 
+import socket
 import time
 from collections.abc import Sequence
+from contextlib import closing
 from typing import Any
 
+import psycopg
 import pytest
 
 from bothends.admin.health import of_outbox
 from bothends.admin.outbox_numbers import outbox_status
+from bothends.base.system.waiting import while_waiting
+from bothends.brokers import open_broker
 from bothends.brokers.contract import BatchReport, Outgoing, Publisher
 from bothends.cli.status import _print_outbox
 from bothends.core.lanes import lane
 from bothends.engine.relay.events import PublishingPausedNotice, PublishingResumed, RelayRegistered
 from bothends.engine.relay.handover import STANDBY_PING_EVERY_S
-from bothends.errors import Blame
+from bothends.errors import Blame, PublishError
+from bothends.stores.postgresql.wal.replication import ReplicationConnection
 from bothends.stores.steps import run
 from tests.engine.relay.conftest import NEVER_S, Rig, Running
 from tests.engine.relay.test_log_messages import say
 from tests.engine.relay.unruly import Unruly, UnrulyPublisher, refuse
+from tests.waiting import HANG_S
 
 KEYS = [b"k%d" % n for n in range(8)]
 PROBES = 12
@@ -316,3 +323,32 @@ def test_operators_learn_of_a_relay_that_starts_without_a_route(sqlite: Rig) -> 
     route.restore()
     sqlite.until(lambda: third.saw(RelayRegistered))
     assert not of_outbox("outbox", pair.status())
+
+
+@pytest.mark.needs("postgresql")
+def test_a_relay_keeps_its_lease_and_its_stream_while_an_append_waits(pg_log: Rig, pg_database, monkeypatch) -> None:
+    monkeypatch.setattr("bothends.stores.postgresql.log_tables.ANSWER_S", NEVER_S)
+    with closing(open_broker(pg_database)) as broker, psycopg.connect(pg_database) as locking:
+        broker.create_topic("locked", 1)
+        pg_log.start(broker=Unruly(broker))
+        pg_log.until(lambda: pg_log.sql("select source from bothends.relays") == [("wal",)])
+        locking.execute("lock table bothends_broker.partitions")
+        pg_log.add("locked", b"k", b"1")
+        blocked = "select 1 from pg_stat_activity where :pid = any(pg_blocking_pids(pid))"
+        pg_log.until(lambda: pg_log.sql(blocked, pid=locking.info.backend_pid))
+        feed, fed = ReplicationConnection.feed, []
+        monkeypatch.setattr(ReplicationConnection, "feed", lambda *arguments: fed.append(feed(*arguments)))
+        lease = pg_log.sql("select lease_until from bothends.relays")
+        pg_log.until(lambda: fed and pg_log.sql("select lease_until from bothends.relays") > lease)
+        locking.rollback()
+        pg_log.until(lambda: broker.read("locked", partition=0, offset=0, max_records=1))
+        pg_log.running[0].stop()
+
+
+def test_a_duty_is_done_while_a_postgresql_broker_does_not_accept_the_connection() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = f"postgresql://nobody@127.0.0.1:{silent.getsockname()[1]}/events?connect_timeout={HANG_S:.0f}"
+        # Only the duty ends the wait.
+        with closing(open_broker(url)) as broker, while_waiting(silent.close), pytest.raises(PublishError):
+            broker.ping(HANG_S)
+        assert silent.fileno() == -1

@@ -10,6 +10,7 @@ import time
 from functools import partial
 
 from bothends.base.system.processes import this_process
+from bothends.base.system.waiting import while_waiting
 from bothends.base.system.wakeup import RelayWakeUpSocket, database_of
 from bothends.brokers.contract import Broker
 from bothends.core.backoff import Backoff, BrokerCircuitBreaker
@@ -174,7 +175,8 @@ class Relay:
                 )
                 self._has_registered = True
                 outages.back(self._store.url, self._name)
-                outage = lease.serve(stop, ready, stop_timeout_s, self._count_iteration)
+                with while_waiting(lease.stay_alive):
+                    outage = lease.serve(stop, ready, stop_timeout_s, self._count_iteration)
             self._previous_id = None
         except BaseException:
             if lease is not None:

@@ -121,6 +121,8 @@ class LeasedRelayLoop:
         self._stored_source = ""
         """The name of the event source that the last lease renewal stored."""
         self._next_renewal_at = 0.0
+        self._renewal_error: Exception | None = None
+        """The error of a renewal during a wait for the broker, which the main loop raises."""
         self._next_rotation_at = time.monotonic() + _ROTATE_S
         self._leaving_lanes = 0
         self._leaving_batches: list[OutboxRowBatch] = []
@@ -138,6 +140,8 @@ class LeasedRelayLoop:
         """
         deadline: float | None = None
         while True:
+            if self._renewal_error is not None:
+                raise self._renewal_error
             now = time.monotonic()
             if now >= self._next_renewal_at:
                 survey = self._renew_lease_and_rebalance(now)
@@ -342,6 +346,15 @@ class LeasedRelayLoop:
         expire."""
         if (now := time.monotonic()) >= self._renewed_at + self._settings.renew_s:
             self._renew_lease(now)
+
+    def stay_alive(self) -> None:
+        """Keeps the lease and the source's stream during a request to the broker that takes longer than they last."""
+        if self._renewal_error is None:
+            try:
+                self._renew_lease_if_due()
+                self._source.keep_alive()
+            except Exception as error:
+                self._renewal_error = error
 
     def _deregister_dead_relays(self, others: Sequence[tuple[int, str]]) -> bool:
         """Frees the lanes of relays whose process on this host is gone, before their leases run out. Returns whether there

@@ -47,6 +47,9 @@ class OutboxTableSource:
             self._next_store_at = now + _STORE_IDLE_CURSORS_S
             self._pipeline.store_idle_cursors()
 
+    def keep_alive(self) -> None:
+        """Keeps the source's connection open while the relay waits for the broker. Changes no state."""
+
     def advance_phase(self, now: float, *, broker_away: bool) -> None:
         """Takes the next step in switching to the write-ahead log, if one is due, and never waits. Does nothing when only the
         table is polled."""

@@ -16,6 +16,7 @@ import psycopg
 from psycopg.pq import DiagnosticField, ExecStatus, Format
 
 from bothends.base.config.urls import mask, parts_of
+from bothends.base.system.waiting import call_with_duty, wait_with_duty
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
 from bothends.stores.connection import is_pooled
@@ -208,7 +209,7 @@ class BrokerDatabaseConnection:
     def _ready(self, timeout_s: float, *, sending: bool = False) -> bool:
         with getattr(selectors, "PollSelector", selectors.SelectSelector)() as selector:
             selector.register(self._pgconn.socket, selectors.EVENT_READ | (selectors.EVENT_WRITE if sending else 0))
-            return bool(selector.select(max(0.0, timeout_s)))
+            return wait_with_duty(selector.select, timeout_s)
 
     def was_cut(self) -> bool:
         """Returns whether the server has ended this connection since its latest answer. Sends nothing."""
@@ -283,7 +284,7 @@ class PostgresqlBrokerClient:
             if self._connection is not None and not self.listens and self._connection.was_cut():
                 self.close()
             if self._connection is None:
-                self._connection = BrokerDatabaseConnection(self._url)
+                self._connection = call_with_duty(lambda: BrokerDatabaseConnection(self._url))
             yield self._connection
         except BaseException as error:
             if sqlstate_of(error) not in OF_A_TOPIC:

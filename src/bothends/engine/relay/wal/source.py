@@ -8,6 +8,7 @@ recorded in the table ``relay_log``. The others stand by while it has a replicat
 import enum
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import TypeVar
 
 from bothends.base.system.wakeup import RelayWakeUpSocket
@@ -188,6 +189,11 @@ class WalSource(OutboxTableSource):
             if self.is_streaming and self._reader is not None:
                 self._call_or_fall_back(self._reader.send_feedback)
         self._report_source_change()
+
+    def keep_alive(self) -> None:
+        if self.is_streaming and self._reader is not None:
+            with suppress(ReplicationFailed):  # the next renewal sends feedback too, and handles the error
+                self._reader.send_feedback()
 
     def _elect_leader(self, now: float) -> None:
         leader = self._run(self._steps.reader(self._compatible_sources))
