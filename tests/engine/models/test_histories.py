@@ -6,10 +6,12 @@ import zlib
 from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from bothends.features.lost_events.resend_selection import ResendCriteria
+from bothends.stores.sqlite.inbox import SqliteInbox
 from tests.engine.models.brokers import Mood
 from tests.engine.models.mutants import OF_HISTORIES
 from tests.engine.models.relays import Relays
@@ -65,7 +67,9 @@ def late_key_retry() -> None:
     model = with_a_key_retry_of_anothers()
     try:
         key, late = key_retry_of_anothers(model) or ("", None)
-        go_on(model, lambda: model.ground.rows("select 1 from bothends_runs where worker = :name", name=late.name), only=late)
+        # Freeze it just before it writes its start marker, since the takeover of a marker would stop its commit too.
+        with patch.object(SqliteInbox, "mark_start", autospec=True, side_effect=SqliteInbox.mark_start) as mark_start:
+            go_on(model, lambda: mark_start.called, only=late)
         assert not late.writes
         [(_, old, _, _)] = leases(model, key)
         model.frozen.add(late.name)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 import time
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from typing import Any
 
@@ -352,3 +353,12 @@ def test_a_duty_is_done_while_a_postgresql_broker_does_not_accept_the_connection
         with closing(open_broker(url)) as broker, while_waiting(silent.close), pytest.raises(PublishError):
             broker.ping(HANG_S)
         assert silent.fileno() == -1
+
+
+def test_a_duty_is_done_while_another_thread_uses_the_broker() -> None:
+    with closing(open_broker("memory://duty")) as broker, ThreadPoolExecutor(1) as other:
+        other.submit(broker._using.__enter__).result(HANG_S)
+        released = []
+        with while_waiting(lambda: released or released.append(other.submit(broker._using.__exit__))):
+            broker.ping(HANG_S)
+        assert released

@@ -1,5 +1,6 @@
 """Lets a thread do a periodic duty, such as renewing a lease, while it waits for a server that does not answer."""
 
+import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -32,6 +33,23 @@ def wait_with_duty(wait_for: Callable[[float], object], timeout_s: float) -> boo
                 return True
             duty()
     return bool(wait_for(max(0.0, timeout_s)))
+
+
+class LockWithDuty:
+    """A reentrant lock for ``with`` blocks whose owner may be waiting for a server."""
+
+    def __init__(self) -> None:
+        self._lock = threading.RLock()
+
+    def __enter__(self) -> None:
+        if (duty := _duty.get()) is None:
+            self._lock.acquire()
+            return
+        while not self._lock.acquire(timeout=_STEP_S):
+            duty()
+
+    def __exit__(self, *_: object) -> None:
+        self._lock.release()
 
 
 def call_with_duty(function: Callable[[], T]) -> T:

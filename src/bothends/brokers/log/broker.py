@@ -6,7 +6,6 @@ from __future__ import annotations
 import copy
 import itertools
 import math
-import threading
 import time
 import uuid
 from abc import ABC, abstractmethod
@@ -15,6 +14,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, cast
 
 from bothends.base.config.urls import mask
+from bothends.base.system.waiting import LockWithDuty
 from bothends.brokers.contract import (
     BatchReport,
     Broker,
@@ -193,7 +193,7 @@ class LogBroker(ABC):
     def __init__(self, url: str) -> None:
         self.url = url
         self._own: Records | None = None
-        self._using = threading.RLock()
+        self._using = LockWithDuty()
         self._alarm = IdlePollWaker()
 
     @abstractmethod

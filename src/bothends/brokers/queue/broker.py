@@ -1,6 +1,5 @@
 """Implements ``contract.Broker`` and ``contract.Queues`` for a broker that keeps queues, and no log."""
 
-import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -8,6 +7,7 @@ from typing import ClassVar, NoReturn
 
 from bothends.base.config.urls import mask
 from bothends.base.events import queue_of
+from bothends.base.system.waiting import LockWithDuty
 from bothends.brokers.contract import (
     Broker,
     DatabaseId,
@@ -38,7 +38,7 @@ class ConsumerQueueManager:
     def __init__(self, url: str, open_server: Callable[[], Server]) -> None:
         self._url, self._open_server = url, open_server
         self._own: Server | None = None
-        self._using = threading.RLock()
+        self._using = LockWithDuty()
 
     @contextmanager
     def server(self) -> Iterator[Server]:
