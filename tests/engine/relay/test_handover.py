@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import threading
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -22,6 +23,7 @@ from bothends.core.lanes import lane
 from bothends.engine.relay.events import PublishingPausedNotice, PublishingResumed, RelayRegistered
 from bothends.engine.relay.handover import STANDBY_PING_EVERY_S
 from bothends.errors import Blame, PublishError
+from bothends.stores.postgresql.log_tables import PostgresqlBrokerClient
 from bothends.stores.postgresql.wal.replication import ReplicationConnection
 from bothends.stores.steps import run
 from tests.engine.relay.conftest import NEVER_S, Rig, Running
@@ -329,11 +331,18 @@ def test_operators_learn_of_a_relay_that_starts_without_a_route(sqlite: Rig) -> 
 @pytest.mark.needs("postgresql")
 def test_a_relay_keeps_its_lease_and_its_stream_while_an_append_waits(pg_log: Rig, pg_database, monkeypatch) -> None:
     monkeypatch.setattr("bothends.stores.postgresql.log_tables.ANSWER_S", NEVER_S)
+    append = PostgresqlBrokerClient.append
+
+    def slow_append(client, rows):  # the broker's own waits for a lock are short
+        client._call("select pg_advisory_xact_lock(1)")
+        return append(client, rows)
+
+    monkeypatch.setattr(PostgresqlBrokerClient, "append", slow_append)
     with closing(open_broker(pg_database)) as broker, psycopg.connect(pg_database) as locking:
         broker.create_topic("locked", 1)
         pg_log.start(broker=Unruly(broker))
         pg_log.until(lambda: pg_log.sql("select source from bothends.relays") == [("wal",)])
-        locking.execute("lock table bothends_broker.partitions")
+        locking.execute("select pg_advisory_xact_lock(1)")
         pg_log.add("locked", b"k", b"1")
         blocked = "select 1 from pg_stat_activity where :pid = any(pg_blocking_pids(pid))"
         pg_log.until(lambda: pg_log.sql(blocked, pid=locking.info.backend_pid))
@@ -356,9 +365,16 @@ def test_a_duty_is_done_while_a_postgresql_broker_does_not_accept_the_connection
 
 
 def test_a_duty_is_done_while_another_thread_uses_the_broker() -> None:
+    in_use, duty_done = threading.Event(), threading.Event()
+
+    def use() -> bool:
+        with broker._using:
+            in_use.set()
+            return duty_done.wait(HANG_S)
+
     with closing(open_broker("memory://duty")) as broker, ThreadPoolExecutor(1) as other:
-        other.submit(broker._using.__enter__).result(HANG_S)
-        released = []
-        with while_waiting(lambda: released or released.append(other.submit(broker._using.__exit__))):
+        used = other.submit(use)
+        assert in_use.wait(HANG_S)
+        with while_waiting(duty_done.set):
             broker.ping(HANG_S)
-        assert released
+        assert used.result(HANG_S)
