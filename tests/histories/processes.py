@@ -3,7 +3,9 @@
 import asyncio
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
+from unittest.mock import patch
 
+from bothends.base.system import executors
 from bothends.runtime.assembly import RelayAndWorkerBuilder
 from bothends.service.application import load
 from tests.histories.application import MODULE
@@ -39,8 +41,7 @@ class Process:
 
 
 def _complete(coroutine):
-    with closing(asyncio.new_event_loop()) as loop:
-        loop.set_default_executor(_AtOnce())
+    with closing(asyncio.new_event_loop()) as loop, patch.object(executors, "ThreadPoolExecutor", _AtOnce):
         return loop.run_until_complete(coroutine)
 
 
