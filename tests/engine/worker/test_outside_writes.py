@@ -3,6 +3,8 @@
 import asyncio
 import contextvars
 import gc
+import subprocess
+import sys
 import threading
 from contextlib import closing, suppress
 
@@ -157,6 +159,46 @@ def test_an_added_row_that_is_never_committed_fails_the_attempt(desk, engine):
             session.add(Stock(sku="new", amount=1))
 
     assert desk.declare(handler).deliver(desk.record("1", "a")) == ["parked"]
+
+
+@pytest.mark.parametrize(
+    ("imported", "write"),
+    [
+        ("import sqlalchemy", "sqlalchemy.create_engine(url).connect().exec_driver_sql(sql)"),
+        ("import sqlalchemy.orm", "sqlalchemy.orm.Session(sqlalchemy.create_engine(url)).execute(sqlalchemy.text(sql))"),
+    ],
+    ids=["connection", "session"],
+)
+def test_the_attempt_that_first_imports_sqlalchemy_is_watched_too(tmp_path, imported, write):
+    program = f"""
+import dataclasses, sqlite3, sys
+from bothends import Retry, Service, event
+from bothends.testing import Harness
+
+url, sql = "sqlite:///other.db", "insert into stock values (1)"
+sqlite3.connect("other.db").execute("create table stock (amount)")
+service = Service("shop")
+
+@event("order.placed", key="order", topic="orders")
+@dataclasses.dataclass
+class Placed:
+    order: str
+
+@service.consumer("stock", retry=Retry(attempts=1)).handle(Placed)
+def handler(placed, ctx):
+    assert "sqlalchemy" not in sys.modules
+    {imported}
+    {write}
+
+with Harness(service, guard=False) as harness:
+    connection = harness.connection()
+    connection.execute("begin immediate")
+    service.outbox.add(connection, Placed("1"))
+    connection.commit()
+    print(harness.settle().dead)
+"""
+    done = subprocess.run([sys.executable, "-c", program], cwd=tmp_path, capture_output=True, text=True, timeout=HANG_S)
+    assert "has not committed a write" in done.stdout, done.stderr
 
 
 @pytest.mark.needs("postgresql")

@@ -88,7 +88,7 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
         self._begin_statement = Sql("")
         """The statement that began the transaction."""
         self._wrapped_handlers: dict[int, Callable[[Any, Any], Any]] = {}
-        self._watches_sqlalchemy = listen()
+        listen()
         config.prepare_thread()
         watch_dropped()
 
@@ -298,8 +298,6 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
         # begun.
         if not self.permit.begin() and command.deliveries[0].on_dead is None:
             raise NotBegun
-        if not self._watches_sqlalchemy and "sqlalchemy" in sys.modules:  # a handler has imported it
-            self._watches_sqlalchemy = listen()
         calls = self._call_handler(command, attached)
         spans = traces.active()
         if spans is None or ((handler := command.deliveries[0].handler) is not None and handler.skips_run):

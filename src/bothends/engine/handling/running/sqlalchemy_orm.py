@@ -6,11 +6,9 @@ SQLAlchemy gets the worker's connection, on which a transaction is already open.
 
 from __future__ import annotations
 
-import sys
 import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable
-from functools import cache
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from bothends.base.config.urls import STORES
@@ -18,6 +16,7 @@ from bothends.engine.handling.running.missing_awaits import watch
 from bothends.engine.handling.running.orm import OrmAdapter
 from bothends.errors import ConfigError, MissingExtra
 from bothends.integrations.calling_line import find_calling_line
+from bothends.integrations.sqlalchemy_import import SqlalchemyListeners
 from bothends.stores.dialect import Dialect
 from bothends.stores.guard import guard_of, too_late
 
@@ -138,14 +137,11 @@ def _call_commit_hook(session: Session) -> None:
         on_commit(session)
 
 
-def listen() -> bool:
-    """Watches the sessions of handlers from now on, if the application has imported SQLAlchemy. Returns whether it has."""
-    if is_imported := "sqlalchemy" in sys.modules:
-        _register_listeners()
-    return is_imported
+def listen() -> None:
+    """Watches the sessions of handlers from now on, or from the moment at which the application first uses SQLAlchemy."""
+    _LISTENERS.register_when_used()
 
 
-@cache
 def _register_listeners() -> None:
     from sqlalchemy import event
     from sqlalchemy.orm import Session
@@ -156,6 +152,9 @@ def _register_listeners() -> None:
     event.listen(Session, "after_transaction_create", _send_savepoint_at_once)
     event.listen(Session, "before_commit", _call_commit_hook)
     event.listen(Session, "after_begin", _refuse_other_connections)
+
+
+_LISTENERS = SqlalchemyListeners(_register_listeners)
 
 
 def orm_kind(consumer: Consumer) -> Hashable:
@@ -172,7 +171,7 @@ def orm_of(consumer: Consumer, dialect: Dialect, *, is_async: bool) -> OrmAdapte
     factory = consumer.service.session_factory
     if factory is None or consumer.is_bare:
         return OrmAdapter()
-    _register_listeners()
+    _LISTENERS.register()
     if isinstance(factory, FrameworkSessionFactory):
         return factory.create_orm(consumer.name, STORES[dialect.name].sqlalchemy)
     if not is_async:
