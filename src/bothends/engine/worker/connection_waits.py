@@ -94,7 +94,10 @@ class PoolWaitMonitor:
                 "handlers_wait_for_connections", f"handlers of {waiting} wait for a connection on {process}: {cause}", _FIX
             )
             if self._is_news(warning, now_s):
-                _log.warning("handlers_wait_for_connections", consumers=waiting, cause=cause, effect=_EFFECT, do=_FIX)
+                first = min(map(str, self._starved))
+                _log.warning(
+                    "handlers_wait_for_connections", consumer=first, consumers=waiting, cause=cause, effect=_EFFECT, do=_FIX
+                )
         else:
             return
         yield from warnings.note(self._store.admin, service, warning, _LASTS_S)
