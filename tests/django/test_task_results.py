@@ -351,6 +351,8 @@ def test_a_task_that_the_function_of_once_enqueues_survives_a_retry(project):
     project.write(
         "shop/handlers.py",
         """
+        from concurrent.futures import ThreadPoolExecutor
+        from contextvars import copy_context
         from bothends import Retry, Transient
         from bothends.django import service
         from shop.events import OrderPlaced
@@ -359,18 +361,21 @@ def test_a_task_that_the_function_of_once_enqueues_survives_a_retry(project):
         @service.consumer("calls", retry=Retry(first_s=0)).handle(OrderPlaced, effects=True)
         def calls(placed, ctx):
             id = ctx.once("label", lambda key: note.enqueue("inside").id, result=str)
+            copied, pool = copy_context(), ThreadPoolExecutor(1)
+            other = ctx.once("mail", lambda key: pool.submit(copied.run, note.enqueue, "inside too").result().id, result=str)
             if ctx.attempt == 1:
                 raise Transient("a later step fails")
             ctx.begin()
-            note.enqueue(id)""",
+            note.enqueue(f"{id} {other}")""",
     )
     project.migrate()
     project.python("with transaction.atomic(): outbox.add(OrderPlaced('o'))")
     project.start("bothends", "run")
-    project.until(lambda: set(effects(project)) - {"inside"})
-    [id] = set(effects(project)) - {"inside"}
-    assert (id,) in project.sql(f"select id from {project.table('tasks')}")
-    project.until(lambda: "inside" in effects(project))
+    inside = {"inside", "inside too"}
+    project.until(lambda: set(effects(project)) - inside)
+    [ids] = set(effects(project)) - inside
+    assert {(id,) for id in ids.split()} <= set(project.sql(f"select id from {project.table('tasks')}"))
+    project.until(lambda: inside <= set(effects(project)))
 
 
 def test_a_failure_does_not_end_before_it_began_if_the_databases_clock_is_behind(on_sqlite):

@@ -93,7 +93,6 @@ PASSING = {
     "long_run_not_noted",
     "member_name_taken",
     "not_drained",
-    "not_stored_with_call",
     "on_dead_skipped",
     "pipeline_failed",
     "positions_not_stored",
@@ -120,6 +119,7 @@ WARNINGS = {
     "manifest_unreadable",
     "not_purged",
     "retry_mode_ignored",
+    "stored_event_replaced",
     "workers_not_watched",
 }
 """Lasting warnings that keep no message waiting. ``health`` shows each under its own name, and stays green."""

@@ -2,12 +2,13 @@
 
 import asyncio
 import os
+import queue
 import subprocess
 import sys
 import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager
 from contextvars import copy_context
 from datetime import timedelta
 from functools import partial
@@ -90,7 +91,8 @@ def test_an_event_of_the_handlers_own_thread_is_not_doubled_by_a_call_that_ran_m
     shop.deliver()
     shop.retry()
     assert [key for key, _ in published(desk)] == ["side 2"]
-    assert sum("not_stored_with_call" in line for line in caplog.messages) == 1
+    assert sum("stored_event_replaced" in line for line in caplog.messages) == differs
+    assert desk.config.replaced_events.is_due(0) == differs
 
 
 @pytest.mark.parametrize("starter", ["thread", "thread of a thread", "new pool", "running pool", "callback", "ThreadPool"])
@@ -128,18 +130,115 @@ def test_equal_events_inside_and_after_a_call_stay_two_on_any_thread(desk, start
     shop.deliver()
     shop.retry()
     assert [key for key, _ in published(desk)] == ["same", "same"]
-    assert not any("not_stored_with_call" in line for line in caplog.messages)
+    assert not any("stored_event_replaced" in line for line in caplog.messages)
 
 
-def test_a_thread_with_a_copy_of_the_handlers_context_is_reported_too(desk, caplog):
+@contextmanager
+def job_queue():
+    """Yields a function that runs a job on a thread which was started before, and waits for it."""
+    jobs = queue.Queue()
+
+    def serve():
+        for job in iter(jobs.get, None):
+            try:
+                job()
+            finally:
+                jobs.task_done()
+
+    thread = threading.Thread(target=serve)
+    thread.start()
+    try:
+        yield lambda job: jobs.put(job) or jobs.join()
+    finally:
+        jobs.put(None)
+        thread.join()
+
+
+@pytest.mark.parametrize("begins", [False, True])
+@pytest.mark.parametrize("way", ["queue", "copied context", "copied context in a pool"])
+def test_an_event_that_the_function_has_handed_over_is_added_again(desk, way, begins):
+    ids = []
+
     def handler(_, ctx):
-        began = threading.Event()
-        thread = threading.Thread(target=copy_context().run, args=[lambda: began.wait(HANG_S) and ctx.emit(Booked("side"))])
-        thread.start()
-        ctx.once("label", lambda key: began.set() or thread.join() or "label", result=str)
+        with job_queue() as hand_over, ThreadPoolExecutor(1) as pool:
+            copied = copy_context()
+            run = {"queue": hand_over, "copied context": copied.run}.get(way, lambda job: pool.submit(copied.run, job).result())
+            run(lambda: ctx.emit(Booked("same")))
+            for name in ("same", "other"):
+                ctx.once(name, lambda key, name=name: run(lambda: ids.append(ctx.emit(Booked(name)))) or "done", result=str)
+        if begins:
+            ctx.begin()
+        ctx.emit(Booked("after"))
+        if ctx.attempt < 3:
+            raise Transient("a later step fails")
 
-    Shop(desk.declare(handler, effects=True), is_async=False).deliver()
-    assert sum("not_stored_with_call" in line for line in caplog.messages) == 1
+    shop = Shop(desk.declare(handler, effects=True, retry=Retry(attempts=3)), is_async=False)
+    shop.deliver()
+    shop.retry(2)
+    assert [key for key, _ in published(desk)] == ["same", "same", "other", "after"]
+    assert [id for _, id in published(desk)][1:3] == ids
+    assert not desk.config.replaced_events.is_due(0)
+
+
+def test_an_event_that_the_function_has_put_on_an_asyncio_queue_is_added_again(desk):
+    async def handler(_, ctx):
+        jobs = asyncio.Queue()
+
+        async def serve():
+            while True:
+                ctx.emit(Booked(await jobs.get()))
+                jobs.task_done()
+
+        async def buy(key):
+            jobs.put_nowait("inside")
+            await jobs.join()
+            return "label"
+
+        async def step(name):  # a task that makes calls itself is part of the handler
+            await ctx.once(name, (lambda key: asyncio.sleep(0, "done")) if name == "quick" else buy, result=str)
+            if ctx.attempt == 1:
+                ctx.emit(Booked("only in the first attempt"))
+
+        server = asyncio.create_task(serve())
+        await asyncio.gather(step("quick"), step("label"))
+        server.cancel()
+        if ctx.attempt == 1:
+            raise Transient("a later step fails")
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=True)
+    shop.deliver()
+    shop.retry()
+    assert [key for key, _ in published(desk)] == ["inside"]
+
+
+@pytest.mark.parametrize("retry_emits", ["before the call", "after the call", "in the transaction", "after a write"])
+def test_of_two_events_during_a_call_only_the_one_that_the_retry_lacks_is_added(desk, retry_emits):
+    def handler(_, ctx):
+        with job_queue() as hand_over:
+
+            def emit_at(*moments):
+                if ctx.attempt == 2 and retry_emits in moments:
+                    hand_over(lambda: ctx.emit(Booked("for the handler")))
+
+            def buy(key):
+                hand_over(lambda: [ctx.emit(Booked(name)) for name in ("for the function", "for the handler")])
+                return "label"
+
+            emit_at("before the call")
+            ctx.once("label", buy, result=str)
+            emit_at("after the call")
+            connection = ctx.begin()
+            emit_at("in the transaction")
+            connection.execute("savepoint writes_the_events")
+            emit_at("after a write")
+        if ctx.attempt == 1:
+            raise Transient("a later step fails")
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=False)
+    shop.deliver()
+    shop.retry()
+    assert sorted(key for key, _ in published(desk)) == ["for the function", "for the handler"]
+    assert not desk.config.replaced_events.is_due(0)
 
 
 def test_a_call_works_while_a_test_has_replaced_the_thread_class(desk):
@@ -174,7 +273,7 @@ def test_a_thread_that_outlives_its_call_does_not_count_as_inside_it(desk):
 
     Shop(desk.declare(handler, effects=True), is_async=False).deliver()
     assert [key for key, _ in published(desk)] == ["late"]
-    assert desk.rows("outputs", "effects") == [(None,), (None,)]
+    assert [decode_outputs(outputs).events for (outputs,) in desk.rows("outputs", "effects")] == [[], []]
 
 
 def test_equal_events_of_two_successive_calls_stay_two(desk):

@@ -9,11 +9,23 @@ import msgspec
 from bothends.base.codecs.outbox_rows import OutboxRow
 
 
+class ConcurrentEvent(msgspec.Struct, omit_defaults=True):
+    """An event that another thread or asyncio task has emitted during a call, perhaps for the call's function."""
+
+    ordinal: int
+    row: OutboxRow
+    count: int
+    """How many such events of this type the run had with this one."""
+    postponed_writes: list[bytes] = []
+    """What must be written with the event, such as the result row of a Django task."""
+
+
 class CallOutputs(msgspec.Struct, omit_defaults=True):
     """The events, the reply and the other writes that the function of one ``ctx.once`` call has left for the commit."""
 
     events: list[tuple[int, OutboxRow]] = []
     """Each event with its position among the run's events, from which its id was derived."""
+    concurrent_events: list[ConcurrentEvent] = []
     reply: OutboxRow | None = None
     postponed_writes: list[bytes] = []
     """What the consumer's ORM adapter writes once the transaction has begun, in its own encoding."""

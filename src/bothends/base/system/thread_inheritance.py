@@ -5,18 +5,25 @@ no hook for this either, so the standard library's methods that start such work 
 wrappers change nothing for code in which the variable is empty, and they pass on no other variable.
 """
 
+import asyncio
 import sys
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import ContextVar
 from functools import partial, wraps
-from threading import Thread
+from threading import Thread, current_thread
 from types import MethodType
 from typing import Any
 
 _INHERITED: ContextVar[tuple[object, ...]] = ContextVar("bothends_inherited", default=())
 _MARK = "_bothends_passes_inherited"
 _THREAD_POOL_METHODS = ("apply_async", "map", "map_async", "starmap", "starmap_async", "imap", "imap_unordered")
+
+
+def find_thread_or_task() -> object:
+    """Returns the asyncio task that is running, or else the thread."""
+    loop = asyncio._get_running_loop()
+    return (loop and asyncio.current_task(loop)) or current_thread()
 
 
 def get_inherited() -> tuple[object, ...]:

@@ -9,10 +9,11 @@ from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from typing import Any
 
-from bothends.base.codecs.call_outputs import CallOutputs
+from bothends.base.codecs.call_outputs import CallOutputs, ConcurrentEvent
 from bothends.base.codecs.outbox_rows import OutboxRow
+from bothends.base.concurrent_events import ConcurrentEvents
 from bothends.base.contexts import RUNNING
-from bothends.base.system.thread_inheritance import get_inherited, set_inherited
+from bothends.base.system.thread_inheritance import find_thread_or_task, get_inherited, set_inherited
 from bothends.core.consuming import OutcomeUnknown
 from bothends.core.error_texts import describe_error
 from bothends.core.open_calls import MessageCalls
@@ -22,6 +23,7 @@ from bothends.engine.handling.running.runner_connections import AttachedConnecti
 from bothends.engine.handling.running.spans import traced_once
 from bothends.engine.handling.transactions.commands import SleepCommand, Superseded
 from bothends.engine.handling.transactions.delivery import Delivery, log_fields
+from bothends.engine.handling.transactions.handler_warnings import STORED_EVENT_REPLACED
 from bothends.engine.handling.transactions.key_digests import digest_keys
 from bothends.engine.handling.transactions.open_calls import NOT_REACHED
 from bothends.errors import EffectNotAllowed, StoreUnavailable
@@ -32,10 +34,6 @@ from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.steps import Calls, Sql, Steps
 from bothends.telemetry import logs, traces
 
-_NOT_STORED = (
-    "a thread that no ctx.once function has started emitted while a call was running. If it works for that call, a retry "
-    "that gets the stored result will not have this event"
-)
 _log = logs.get("worker")
 
 
@@ -68,7 +66,9 @@ class EffectsHandlerScope(HandlerScope):
         """The outputs of this run's calls whose functions are running, by ``id``."""
         self._task: asyncio.Task[Any] | None = asyncio.current_task() if runner.is_async else None
         self._added_ordinals: set[int] = set()
-        self._has_warned_of_thread = False
+        self._callers: dict[object, tuple[object, ...]] = {find_thread_or_task(): ()}
+        """The handler's thread or task, and those that have called ``ctx.once``, each with the functions that it is in."""
+        self._concurrent = ConcurrentEvents(self._report_replaced_event)
         config = runner.config
         self._effects = OnceCallExecutor(
             config.store.effects,
@@ -121,25 +121,17 @@ class EffectsHandlerScope(HandlerScope):
 
     def _find_enclosing_calls(self) -> list[CallOutputs]:
         """Returns the outputs of the running calls whose functions the caller is in, or has been started by."""
-        return [outputs for value in get_inherited() if (outputs := self._running_outputs.get(id(value))) is not None]
+        # A context that was copied before the call has inherited nothing, even where the function itself runs it.
+        values = get_inherited() or self._callers.get(find_thread_or_task(), ())
+        return [outputs for value in values if (outputs := self._running_outputs.get(id(value))) is not None]
 
     def emit(self, event: object, arguments: dict[str, Any]) -> str:
         self._require_handler_running("emit()")
         ordinal, row = self._make_numbered_row(event, arguments)
-        self._warn_if_thread_may_serve_call()
+        if self._is_unattributed():
+            return self._add_concurrent_event(ordinal, row)
         self._add_event(ordinal, row)
         return row.id
-
-    def _warn_if_thread_may_serve_call(self) -> None:
-        """Warns once if the caller is an unrelated thread, to which a running function may have passed work through a queue."""
-        if not self._running_outputs or self._has_warned_of_thread or self._find_enclosing_calls():
-            return
-        try:
-            asyncio.get_running_loop()  # the handler's other tasks may emit at any time
-        except RuntimeError:
-            self._has_warned_of_thread = True
-            fields = log_fields(self.runner.config.consumer.name, [self._delivery])
-            _log.warning("not_stored_with_call", **fields, effect=_NOT_STORED, do="emit in the function, or after ctx.once")
 
     def _add_event(self, ordinal: int, row: OutboxRow) -> None:
         self._buffer_outbox_row(row)
@@ -151,11 +143,13 @@ class EffectsHandlerScope(HandlerScope):
         buffered = self._attached.guard.emitted if self.begun else self.rows_added
         buffered[:] = [other for other in buffered if not isinstance(other, BufferedReply)]
         super()._buffer_reply(row)
-        for outputs in self._find_enclosing_calls():
+        for outputs in list(self._running_outputs.values()) if self._is_unattributed() else self._find_enclosing_calls():
             outputs.reply = row
 
     def postpone_write(self, write: bytes) -> None:
         self.postponed_writes.append(write)
+        if self._is_unattributed():
+            self._concurrent.note_write(write)
         for outputs in self._find_enclosing_calls():
             outputs.postponed_writes.append(write)
 
@@ -165,10 +159,49 @@ class EffectsHandlerScope(HandlerScope):
             if ordinal not in self._added_ordinals:
                 self._added_ordinals.add(ordinal)
                 self._add_event(ordinal, row)
+        if stored.concurrent_events:
+            self._restore_concurrent_events(stored.concurrent_events)
         if stored.reply is not None and not self._replied:
             self._buffer_reply(stored.reply)
         for write in stored.postponed_writes:
             self.postpone_write(write)
+
+    def _is_unattributed(self) -> bool:
+        """Returns whether the caller is a thread or task that may be working either for the handler or for a function."""
+        return find_thread_or_task() not in self._callers and not self._find_enclosing_calls()
+
+    def _add_concurrent_event(self, ordinal: int, row: OutboxRow) -> str:
+        """Adds the event of such a thread or task, and returns the id under which it will be published."""
+        with self._concurrent.lock:
+            event, replaced = self._concurrent.note_emitted(ordinal, row)
+            for outputs in list(self._running_outputs.values()):
+                outputs.concurrent_events.append(event)
+            if replaced is None:
+                self._buffer_outbox_row(row)
+                return row.id
+            buffered = self._attached.guard.emitted if self.begun else self.rows_added
+            if replaced.row not in buffered:  # it has been written already
+                return replaced.row.id
+            buffered[buffered.index(replaced.row)] = row
+            for write in replaced.postponed_writes:
+                self.postponed_writes.remove(write)
+            return row.id
+
+    def _restore_concurrent_events(self, stored: list[ConcurrentEvent]) -> None:
+        with self._concurrent.lock:
+            for event in self._concurrent.restore(stored):
+                self._buffer_outbox_row(event.row)
+                self.postponed_writes += event.postponed_writes
+            for outputs in self._find_enclosing_calls():
+                outputs.concurrent_events += stored
+
+    def _report_replaced_event(self, row: OutboxRow) -> None:
+        config = self.runner.config
+        config.replaced_events.note(row.type)
+        fields = log_fields(config.consumer.name, [self._delivery])
+        _log.warning(
+            "stored_event_replaced", **fields, emitted=row.type, effect=STORED_EVENT_REPLACED.what, do=STORED_EVENT_REPLACED.fix
+        )
 
     def _call_function(self, wanted: UserFunctionCall) -> Calls[Any]:
         """Calls the function of a ``ctx.once`` call, or its lookup function."""
@@ -176,11 +209,14 @@ class EffectsHandlerScope(HandlerScope):
         ASKING.set(None)
         set_inherited((*outer, wanted.outputs))
         self._running_outputs[id(wanted.outputs)] = wanted.outputs
+        around = self._callers.get(caller := find_thread_or_task(), ())
+        self._callers[caller] = (*(outer or around), wanted.outputs)
         try:
             return (yield wanted.call)
         finally:
             ASKING.set(asking)
             set_inherited(outer)
+            self._callers[caller] = around
             del self._running_outputs[id(wanted.outputs)]
 
     # The transaction and the calls
@@ -228,6 +264,7 @@ class EffectsHandlerScope(HandlerScope):
         return self.runner.ask(steps if spans is None else traced_once(spans, name, self._delivery, steps), self)
 
     def _call_once(self, name: str, call: Any, **options: Any) -> Any:
+        self._callers.setdefault(find_thread_or_task(), ())
         try:
             refusal = partial(self._find_reason_to_refuse_call, name)
             options |= {"add_again": self._add_stored_outputs, "is_concurrent": self._is_beside_handler()}
