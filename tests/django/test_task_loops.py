@@ -28,6 +28,18 @@ async def fans_out(context, fails):
         await record(f"ended: {[child.done() for child in started]}")
 
 @task
+async def opens_client():
+    started.append(await asyncio.create_subprocess_exec("cat", stdin=asyncio.subprocess.PIPE))
+    await exports.aenqueue()
+
+@task
+async def exports():
+    if len(started) == 1:
+        started.append(await asyncio.create_subprocess_exec("cat", stdin=asyncio.subprocess.PIPE))
+    await started[1].wait()
+    await record(f"statuses: {[program.returncode for program in started]}")
+
+@task
 async def invoice():
     current.tenant = "acme"
     await use_client()
@@ -82,6 +94,13 @@ def test_only_a_failed_call_has_its_asyncio_tasks_cancelled(project):
     project.until(lambda: effects(project))
     assert effects(project) == ["ended: [False, True, False]"]
     project.until(lambda: "asyncio_tasks_cancelled" in project.log())
+
+
+def test_only_a_timed_out_call_has_its_programs_killed(project):
+    options = "{'retry': Retry(first_s=0), 'tasks': {'shop.tasks.exports': {'timeout_s': 2, 'atomic': False}}}"
+    start(project, options, "opens_client.enqueue()")
+    project.until(lambda: effects(project) or dead(project))
+    assert effects(project)[:1] == ["statuses: [None, -9]"]
 
 
 def test_queues_share_neither_thread_local_state_nor_a_client(project):

@@ -2,7 +2,9 @@
 
 import asyncio
 import contextlib
+import subprocess
 import threading
+from pathlib import Path
 from typing import Any
 
 from bothends import Retry
@@ -21,3 +23,19 @@ async def endless(task: Task, ctx: Any) -> None:
     while True:
         with contextlib.suppress(asyncio.CancelledError):
             await asyncio.Event().wait()
+
+
+def export() -> None:
+    program = subprocess.Popen(["sleep", "600"])
+    with Path("programs").open("a") as programs:
+        print(program.pid, file=programs)
+    program.wait()
+
+
+@service.consumer("exports", topic="exports", timeout_s=2, retry=Retry(attempts=2, first_s=0)).handle(Task, effects=True)
+async def exports(task: Task, ctx: Any) -> None:
+    begin("exports", task, ctx)
+    if task.id == "once":
+        await ctx.once("export", lambda key: asyncio.to_thread(export), result=bool)
+    elif ctx.attempt == 1:
+        await asyncio.to_thread(export)

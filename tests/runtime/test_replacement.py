@@ -137,6 +137,25 @@ def test_a_coroutine_that_no_timeout_ends_is_reported_and_counts_as_a_crash(shop
     assert shop.until(lambda: shop.sql("select 1 from bothends.runs where alone or lapses > 0"))
 
 
+def test_a_coroutines_stuck_function_ends_with_its_process_before_the_retry(shop: Shop) -> None:
+    start(shop, "exports", app="tests.runtime.overdue:service", lease_s=2)
+    old = shop.begin(("exports", "thread"))
+    shop.until(lambda: shop.runs()["exports", "thread"] == 2)
+    assert not exists(old)
+    shop.until(lambda: not exists(int((shop.folder / "programs").read_text())))
+    assert shop.said("child_killed", "child_died") == []
+
+
+def test_a_coroutines_endless_call_on_a_thread_is_reported_and_does_not_hold_up_a_stop(shop: Shop) -> None:
+    running = start(shop, "exports", app="tests.runtime.overdue:service", stop_timeout_s=1)
+    shop.begin(("exports", "once"))
+    [(report,)] = shop.until(lambda: shop.sql("select name from bothends.meta where name like 'stall:%'"))
+    assert "it hangs in its handler (task.given " in report
+    running.stop()
+    shop.until(lambda: not exists(int((shop.folder / "programs").read_text())))
+    assert (shop.runs()["exports", "once"], shop.said("child_killed")) == (1, [])
+
+
 def test_on_sqlite_each_message_of_a_backlog_runs_once_and_in_order(project: Project) -> None:
     project.place(0, 600)
     running = project.start("run", BOTHENDS_REPLACE_AFTER_RUNS="100")

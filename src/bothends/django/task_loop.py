@@ -13,15 +13,17 @@ import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from contextvars import ContextVar, copy_context
 from functools import cache
 from typing import Any
 
 from asgiref.sync import SyncToAsync, async_to_sync
 
+from bothends.base.started_work import STARTED, StartedWork, track_started_work
 from bothends.base.system.executors import EXECUTOR, route_default_executor
 from bothends.base.system.thread_loop import explain_other_loop
+from bothends.base.system.thread_programs import kill_programs
 from bothends.core.thread_context import empty_context
 from bothends.telemetry import logs
 
@@ -45,6 +47,7 @@ class _QueueLoop:
         self.calls: set[AsyncTaskCall] = set()
         """The calls that have begun on this loop, and have not ended."""
         route_default_executor(self.loop)
+        track_started_work(self.loop)
         self.loop.set_task_factory(_create_task)
         threading.Thread(target=self._run_forever, name="bothends-task-loop", daemon=True, **empty_context()).start()
 
@@ -76,13 +79,17 @@ class AsyncTaskCall:
     """One call of an ``async def`` task, which is cancelled after ``limit_s`` seconds. ``extend_timeout`` is told the seconds
     that the call loses to other calls. To asgiref, this object stands in for an event loop."""
 
-    def __init__(self, consumer: str, limit_s: float, extend_timeout: Callable[[float], None]) -> None:
+    def __init__(
+        self, consumer: str, limit_s: float, extend_timeout: Callable[[float], None], has_timed_out: Callable[[], bool]
+    ) -> None:
         with _STARTING:
             self._queue = _start_loop(os.getpid(), consumer)
         self.tasks: set[asyncio.Task[Any]] = set()
         """The unfinished asyncio tasks of this call."""
+        self._started = StartedWork()
         self._cancel_at_s = time.monotonic() + limit_s
         self._extend_timeout = extend_timeout
+        self._has_timed_out = has_timed_out
         self._timer: asyncio.TimerHandle | None = None
         self._begun: Future[None] = Future()
         """Completed by the queue's loop, or cancelled if the call runs elsewhere, whichever happens first."""
@@ -97,7 +104,9 @@ class AsyncTaskCall:
         previous = dict(outer)
         outer.update(main_event_loop=self, main_event_loop_pid=os.getpid())
         # Leaving this block waits for the call's ``asyncio.to_thread`` jobs, so that a retry cannot overlap them.
-        with self._supervisor, ThreadPoolExecutor(thread_name_prefix="asyncio") as executor:
+        with ExitStack() as ending, self._supervisor, ThreadPoolExecutor(thread_name_prefix="asyncio") as executor:
+            ending.callback(self._kill_programs_after_timeout)
+            ending.callback(STARTED.reset, STARTED.set(self._started))
             executor_token, call_token = EXECUTOR.set(executor), _CALL.set(self)
             try:
                 return async_to_sync(self._await)(lambda: function(*args, **kwargs))
@@ -110,6 +119,11 @@ class AsyncTaskCall:
                 _CALL.reset(call_token)
                 outer.clear()
                 outer.update(previous)
+
+    def _kill_programs_after_timeout(self) -> None:
+        # The worker gives up on the attempt before the coroutine is cancelled, and retries it even if it returns in between.
+        if self._started.is_timed_out or self._has_timed_out():
+            kill_programs(self._started.programs)
 
     # What ``async_to_sync`` needs of an event loop
 
@@ -178,6 +192,7 @@ class AsyncTaskCall:
         if (left_s := self._cancel_at_s - time.monotonic()) > 0:
             self._timer = asyncio.get_running_loop().call_later(left_s, self._expire_when_due, limit)
         else:
+            self._started.note_timeout()
             limit.reschedule(0)
 
     async def _cancel_other_tasks(self) -> None:

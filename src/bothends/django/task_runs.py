@@ -130,7 +130,9 @@ class TaskRun:
         limit_s = self._options.timeout_s + _CANCEL_AFTER_S
         if self._orm.in_worker:
             runner = self._scope.runner
-            return partial(AsyncTaskCall(runner.config.consumer.name, limit_s, runner.permit.extend_timeout).run, function)
+            permit = runner.permit
+            task_call = AsyncTaskCall(runner.config.consumer.name, limit_s, permit.extend_timeout, permit.has_timed_out)
+            return partial(task_call.run, function)
 
         async def call(*args: Any, **kwargs: Any) -> Any:
             async with asyncio.timeout(limit_s):

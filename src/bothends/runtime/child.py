@@ -23,6 +23,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from bothends.base.config.resolving import need_database
+from bothends.base.started_work import RUNNING_JOBS
 from bothends.base.system.executors import in_own_thread, route_default_executor
 from bothends.base.system.processes import this_process
 from bothends.core.stop_times import whole_stop_s
@@ -232,7 +233,7 @@ async def _run(assignment: Mapping[str, Any], link: SupervisorConnection, state:
         return EXIT_WRONG_USE
     if error is not None or not drained:
         _exit_with_threads(EXIT_BROKEN if error is not None else 0)
-    if replacement is not None and replacement.has_stuck_thread:
+    if replacement is not None and (replacement.has_stuck_thread or (RUNNING_JOBS and replacement.has_unfinished_runs())):
         _exit(0)  # Python would wait for an executor in which the handler hangs
     return 0
 

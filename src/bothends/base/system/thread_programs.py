@@ -30,9 +30,14 @@ def find_programs(thread_id: int, *, within_s: float) -> set[Program]:
     return _with_descendants([program for program in children if program.started >= since])
 
 
+def find_running(programs: set[Program]) -> set[Program]:
+    """Returns those of the programs that still run, with their descendants."""
+    return _with_descendants([program for program in sorted(programs) if read_program(program.pid) == program])
+
+
 def kill_programs(programs: set[Program]) -> None:
     """Kills those of the programs that still run, and the programs that they have started since."""
-    for program in _with_descendants([program for program in sorted(programs) if _read_program(program.pid) == program]):
+    for program in find_running(programs):
         with contextlib.suppress(ProcessLookupError, PermissionError):  # it has ended, or runs as another user
             os.kill(program.pid, signal.SIGKILL)
 
@@ -53,10 +58,10 @@ def _read_children(thread: Path) -> list[Program]:
         pids = (thread / "children").read_text().split()
     except OSError:
         return []
-    return [program for pid in pids if (program := _read_program(int(pid))) is not None]
+    return [program for pid in pids if (program := read_program(int(pid))) is not None]
 
 
-def _read_program(pid: int) -> Program | None:
+def read_program(pid: int) -> Program | None:
     try:
         return Program(pid, int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[19]))
     except (OSError, IndexError):

@@ -11,6 +11,9 @@ keeps the key's lease meanwhile. Any thread keeps its slots of concurrency limit
         └─ the grace period is over ─▶ stuck ─▶ the process retires, and keeps the key's lease until it ends
                                           └─ it cannot retire ─▶ dead letter
 
+A coroutine handler is cancelled instead. If functions on threads or asyncio tasks that it has started go on, they count
+together as one abandoned thread, which is not interrupted.
+
 While a slot waits for a thread, its message counts towards ``concurrency`` and delays the rest of its batch. A retry can still
 overlap the thread if this process is cut off from the database for longer than ``lease_s``, or if the run was given back
 without counting an attempt, as after a stop or a failover. If ``timeout_s`` and twice ``lease_s`` add up to less than the
@@ -31,6 +34,7 @@ from bothends.engine.worker.host_state import AbandonedThreadCalls, StuckThreadK
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.thread_pool import create_single_use_pool
 from bothends.engine.worker.work import TimedOutWorkItem, WorkStall
+from bothends.errors import Permanent
 from bothends.stores.consumers import STALLED_S
 from bothends.stores.rows import ExternalCallPrimaryKey, OrderingKey
 from bothends.telemetry import logs
@@ -57,7 +61,8 @@ class AbandonedThread:
     """A thread that was abandoned because its handler ran past its timeout. The host's lock guards the fields, but the slot
     that has taken over its work item reads them without the lock."""
 
-    thread_id: int
+    thread_id: int | None
+    """None for what a coroutine handler has left running."""
     key: OrderingKey | None
     """The key whose retry must not overlap the thread. None if the run has a transaction."""
     effects: Set[ExternalCallPrimaryKey]
@@ -79,11 +84,13 @@ class AbandonedThread:
     """The start marker that holds the thread's slots of concurrency limits. The slot that has taken over sets it."""
     stuck_error: HandlerStuck | None = None
     """Set when a thread with a ``key`` is stuck."""
+    raised: BaseException | None = None
+    """The error with which a coroutine handler has ended."""
 
     def interrupt_once(self) -> None:
         """Interrupts the thread unless that was done before, so that it can clean up. Its programs are noted first, because the
         cleanup of ``subprocess.run`` kills only a shell, after which that shell's programs cannot be found."""
-        if not self.is_interrupted:
+        if self.thread_id is not None and not self.is_interrupted:
             if self.key is not None and not self.effects:
                 self.programs |= find_programs(self.thread_id, within_s=time.monotonic() - self.began_s)
             self.is_interrupted = interrupt(self.thread_id)
@@ -97,8 +104,10 @@ class AbandonedThread:
             return self.waited_s >= CALL_GRACE_S
         return self.key is not None or self.slot_marker is not None or self.waited_s >= STALLED_S
 
-    def choose_error(self) -> HandlerTimeout:
-        return HandlerTimeout(self.cause) if self.stuck_error is None or self.has_ended else self.stuck_error
+    def choose_error(self) -> BaseException:
+        if self.stuck_error is None or self.has_ended or isinstance(self.raised, Permanent):
+            return HandlerTimeout(self.cause) if self.raised is None else self.raised
+        return self.stuck_error
 
 
 class AbandonedThreadWatcher:
@@ -118,7 +127,7 @@ class AbandonedThreadWatcher:
         self._retire_process = retire_process
 
     def add(
-        self, slot: object, thread_id: int, effects: Set[ExternalCallPrimaryKey], timed_out: TimedOutWorkItem
+        self, slot: object, thread_id: int | None, effects: Set[ExternalCallPrimaryKey], timed_out: TimedOutWorkItem
     ) -> AbandonedThread:
         """Starts watching a thread whose handler has timed out, and interrupts it. Like ``note_ended``, this must be called
         under the host's lock. That guarantees that the thread is still alive, and that its id has not been reused."""
@@ -183,7 +192,8 @@ class AbandonedThreadWatcher:
     def _stop_waiting(self, late: AbandonedThread, *, retires: bool) -> None:
         assert late.key is not None
         config = self._shared.config
-        cause = f"{late.cause}, and its thread has not ended"
+        left = "a thread or asyncio task that it has started" if late.thread_id is None else "its thread"
+        cause = f"{late.cause}, and {left} has not ended"
         if retires or late.is_in_call:
             self._host.withheld_keys[late] = StuckThreadKeyLease(config.number, late.key, config.worker, config.lease_s)
             # The retry is delayed by one lease, which gives the heartbeat time to lease the key.

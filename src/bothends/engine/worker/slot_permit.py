@@ -33,6 +33,8 @@ class WorkerFencingCheck(RunAndCommitFencingCheck):
     """Tells the runner of slot ``index`` whether it may begin handlers and commit, according to the worker's
     ``InFlightTracker``. ``meanwhile`` does optional work while the database is answering, as in ``Guard``."""
 
+    watches_abandoned_runs = True
+
     def __init__(self, shared: WorkerSharedState, index: int, meanwhile: Callable[[], bool] | None) -> None:
         self.work = HandlerWorkItem(index)
         """The slot's latest work item. Only the slot's thread writes this."""
@@ -162,6 +164,9 @@ class WorkerFencingCheck(RunAndCommitFencingCheck):
             self.work.deadline_s += seconds
             self.note_pause()
         deadline.postpone(self.work, seconds)
+
+    def has_timed_out(self) -> bool:
+        return self.work.taken
 
     def may_commit(self) -> bool:
         return self.refusal() is None

@@ -15,6 +15,7 @@ from threading import Event, get_ident
 from bothends.base.system import deadline
 from bothends.base.system.thread_end import at_thread_end
 from bothends.core.connection_loans import ConnectionLoan
+from bothends.engine.handling.running.async_runner import RunAbandoned
 from bothends.engine.handling.transactions.commands import ThreadAbandoned
 from bothends.engine.handling.transactions.delivery import log_fields
 from bothends.engine.worker.abandoned_threads import AbandonedThreadWatcher
@@ -59,7 +60,9 @@ class HandlerRunScheduler:
         self._kind = connection_kind_of(consumer)
         self._first_need = None if shared.has_own_connection() else first_need_of(consumer)
         self._threads = HandlerThreadPool(self._host.lock, keeps_threads=shared.has_own_thread())
-        self._tasks = AsyncHandlerTaskRunner(shared, self._threads, self._finish, self._fail) if consumer.is_async else None
+        self._tasks = None
+        if consumer.is_async:
+            self._tasks = AsyncHandlerTaskRunner(shared, self._threads, self._finish, self._fail, self._continue_abandoned)
         self._slots: dict[int, HandlerSlot] = {}
         self._running: set[HandlerSlot] = set()
         self._request: ConnectionLoan[PooledConnection] | None = None
@@ -178,7 +181,23 @@ class HandlerRunScheduler:
                 steps = self._log_timeout_before(steps, timed_out, len(self.abandoned_threads.by_slot))
             self._start(slot, steps)
 
+    def _continue_abandoned(self, slot: HandlerSlot, run: RunAbandoned) -> None:
+        """Watches what a timed-out coroutine handler has left running. The handler has ended, so its own slot takes over."""
+        started = run.started
+        timed_out = TimedOutWorkItem(slot.permit.work, run.culprits, None)
+        thread = self.abandoned_threads.add(started, None, timed_out.work.effects, timed_out)
+        thread.programs, thread.raised = started.programs, run.error
+        steps = slot.take_over_timed_out_work(timed_out, thread)
+        steps = self._log_timeout_before(steps, timed_out, len(self.abandoned_threads.by_slot))
+        if started.end_if_finished(otherwise=partial(self._note_ended, started)):
+            self.abandoned_threads.note_ended(started)
+        self._start(slot, steps)
+
     # Without the lock
+
+    def _note_ended(self, started: object) -> None:
+        with self._host.lock:
+            self.abandoned_threads.note_ended(started)
 
     def _run_on_thread(self, slot: HandlerSlot, steps: Waits[None]) -> Callable[[], None] | None:
         began_s = time.thread_time()

@@ -16,8 +16,9 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import cast
 
+from bothends.base.started_work import track_started_work
 from bothends.base.system.executors import EXECUTOR, SyncToAsyncThread
-from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner, RunAbandoned
 from bothends.engine.handling.transactions.commands import Commands, Released
 from bothends.engine.worker.connection_borrower import call_on_loop
 from bothends.engine.worker.in_flight import InFlightTracker
@@ -28,7 +29,8 @@ from bothends.engine.worker.thread_pool import HandlerThreadPool
 
 class AsyncHandlerTaskRunner:
     """Runs the work items of a consumer with coroutine handlers as asyncio tasks, and their blocking steps on a pool thread.
-    ``finish`` ends a slot's work item under the host's lock. ``fail`` ends it with an error, without the lock."""
+    ``finish`` ends a slot's work item under the host's lock. ``fail`` ends it with an error, without the lock.
+    ``continue_abandoned`` restarts it after RunAbandoned, under the lock."""
 
     def __init__(
         self,
@@ -36,9 +38,11 @@ class AsyncHandlerTaskRunner:
         threads: HandlerThreadPool,
         finish: Callable[[HandlerSlot], None],
         fail: Callable[[HandlerSlot, BaseException], None],
+        continue_abandoned: Callable[[HandlerSlot, RunAbandoned], None],
     ) -> None:
         assert shared.loop is not None
         self._loop = shared.loop
+        track_started_work(self._loop)
         self._host = shared.host
         self._threads = threads
         self._executor = ThreadPoolExecutor(thread_name_prefix="asyncio")
@@ -46,6 +50,7 @@ class AsyncHandlerTaskRunner:
         self._sync_to_async_thread = SyncToAsyncThread()
         self._finish = finish
         self._fail = fail
+        self._continue_abandoned = continue_abandoned
         self._queue: deque[tuple[HandlerSlot, Waits[None]]] = deque()
         """The work items that need a thread. Only the first one has a thread. Guarded by the host's lock."""
         self._tasks: dict[HandlerSlot, asyncio.Task[None]] = {}
@@ -106,6 +111,11 @@ class AsyncHandlerTaskRunner:
                 # However the wait ends, the slot itself checks whether it may continue.
                 with contextlib.suppress(TimeoutError, asyncio.CancelledError):
                     await slot.wait_on_loop(wanted)
+        except RunAbandoned as run:
+            steps.close()
+            with self._host.lock:
+                self._continue_abandoned(slot, run)
+            return
         except Exception as error:
             self._fail(slot, error)
             return

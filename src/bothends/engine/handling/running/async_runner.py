@@ -11,6 +11,8 @@ from contextlib import contextmanager
 from typing import Any, cast
 
 from bothends.base.contexts import RUNNING, AsyncBatchContext
+from bothends.base.started_work import StartedWork
+from bothends.base.system.thread_programs import kill_programs
 from bothends.core.consuming import HandlerTimeout
 from bothends.engine.handling.running.context_variables import create_run_context
 from bothends.engine.handling.running.effects_scope import EffectsHandlerScope
@@ -24,12 +26,28 @@ from bothends.engine.handling.transactions.commands import (
     ControlCommand,
     ExtraConnectionFailed,
     Released,
+    ThreadAbandoned,
 )
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.errors import Permanent, RetryAfter, Transient
 from bothends.stores.connection import AsyncConnection, DriverTransactionState
 from bothends.stores.guard import Guard
 from bothends.stores.steps import AsyncSqlExecutor, Calls, Sql, SqlExecutor, Steps, drive_async, run_async
+from bothends.telemetry import logs
+
+_TASKS_END_S = 0.1
+"""Seconds that the asyncio tasks of a timed-out handler get to end before its run is abandoned."""
+_log = logs.get("worker")
+
+
+class RunAbandoned(ThreadAbandoned):
+    """A coroutine handler has timed out and ended with ``error``, but something that it has started is still running."""
+
+    def __init__(self, started: StartedWork, culprits: Sequence[Delivery], error: BaseException) -> None:
+        super().__init__()
+        self.started = started
+        self.culprits = culprits
+        self.error = error
 
 
 async def _call_and_await(call: Callable[[], Any]) -> Any:
@@ -77,9 +95,12 @@ class AsyncHandlerRunner(HandlerRunnerBase[AsyncConnection]):
     """The timeout of the latest run."""
     _timeout_handle: asyncio.TimerHandle | None = None
     """The timeout handle that ends the current run at its deadline. None between runs."""
+    _abandoned: RunAbandoned | None = None
+    """Raised once the run's ORM session and connection have been cleaned up."""
 
     async def drive(self, commands: Commands[None]) -> None:
-        """Executes ``commands``. This is the asynchronous version of ``SyncHandlerRunner.drive``."""
+        """Executes ``commands``. This is the asynchronous version of ``SyncHandlerRunner.drive``. Raises RunAbandoned in
+        place of ThreadAbandoned."""
         self._task = asyncio.current_task()
         self.cancelled = False
         try:
@@ -87,8 +108,8 @@ class AsyncHandlerRunner(HandlerRunnerBase[AsyncConnection]):
             await _await_step_by_step(drive_async(commands, self.perform), self._measure_cpu_time)
         except (Released, ExtraConnectionFailed):
             raise
-        except BaseException:
-            if self.config.store.dialect.has_server:
+        except BaseException as error:
+            if self.config.store.dialect.has_server or isinstance(error, RunAbandoned):
                 await self.close()
             raise
         finally:
@@ -124,6 +145,10 @@ class AsyncHandlerRunner(HandlerRunnerBase[AsyncConnection]):
             if not self.cancelled:
                 raise
             raise self._convert_cancellation() from error
+        finally:
+            if (abandoned := self._abandoned) is not None and isinstance(command, CallHandlerCommand):
+                self._abandoned = None
+                raise abandoned
 
     def _convert_cancellation(self) -> Released:
         """Returns the Released error for a cancelled run, and uncancels the asyncio task so that it can still roll back."""
@@ -156,14 +181,37 @@ class AsyncHandlerRunner(HandlerRunnerBase[AsyncConnection]):
         except BaseException as error:
             if self.cancelled:
                 raise self._convert_cancellation() from error
-            if not limit.expired() or isinstance(error, Permanent | RetryAfter | Transient):
+            if not limit.expired():
                 return error
+            if isinstance(error, Permanent | RetryAfter | Transient):
+                return await self._end_started_work(culprits, error)
         else:
             if self.cancelled:
                 raise self._convert_cancellation()
             if not (limit.expired() and self.attached is not None and _has_lost_transaction(self.attached.guard)):
                 return None
-        return HandlerTimeout(f"the handler ran longer than timeout_s={timeout_s:g}")
+        return await self._end_started_work(culprits, HandlerTimeout(f"the handler ran longer than timeout_s={timeout_s:g}"))
+
+    async def _end_started_work(self, culprits: Sequence[Delivery], error: BaseException) -> BaseException:
+        """Ends what a timed-out handler has started, or else abandons its run. Returns ``error``."""
+        if (scope := self._scope) is None or (started := scope.started) is None:
+            return error
+        scope.over = True
+        tasks, cancelled = started.cancel_tasks(scope)
+        if cancelled:
+            _log.warning(
+                "asyncio_tasks_cancelled",
+                coroutines=", ".join(sorted(cancelled)),
+                effect="a timed-out handler had started them; a shared client that needs them no longer works in this process",
+                do="create shared clients in the service's lifespan",
+            )
+        if tasks:
+            await asyncio.wait(tasks, timeout=_TASKS_END_S)
+        if started.end_if_finished():
+            kill_programs(started.programs)
+        elif self.permit.watches_abandoned_runs:
+            self._abandoned = RunAbandoned(started, culprits, error)
+        return error
 
     def _end_run(self) -> None:
         timeout_handle, self._timeout_handle = self._timeout_handle, None
@@ -204,6 +252,9 @@ class AsyncHandlerRunner(HandlerRunnerBase[AsyncConnection]):
             self._schedule_timeout(more_s)
         else:
             self._timeout_handle = None
+            if (scope := self._scope) is not None:
+                scope.started = scope.started or StartedWork()
+                scope.started.note_timeout(scope)
             self._timeout.reschedule(0)
 
     @contextmanager

@@ -26,6 +26,7 @@ from bothends.stores.steps import Calls, SqlExecutor, Steps
 from bothends.telemetry import traces
 
 if TYPE_CHECKING:
+    from bothends.base.started_work import StartedWork
     from bothends.integrations.sqlalchemy_writes import OutsideWrites
 
 
@@ -65,6 +66,8 @@ class HandlerScope:
     requests: HandlerOutgoingAskTracker | None = None
     outside_writes: OutsideWrites | None = None
     """Set when the handler first uses a SQLAlchemy session or connection other than the worker's."""
+    started: StartedWork | None = None
+    """Set when a coroutine handler first starts a program or uses an executor, or else at its timeout."""
     _replied = False
 
     def __init__(self, runner: HandlerRunnerProtocol, attached: AttachedConnection, delivery: Delivery) -> None:

@@ -21,6 +21,7 @@ from typing import Any, Literal, NamedTuple
 from bothends.base.codecs import erased
 from bothends.base.codecs.call_outputs import CallOutputs, decode_outputs, encode_outputs
 from bothends.base.codecs.stored_values import decode_stored, encode_call_result, stored_type, with_mark
+from bothends.base.contexts import RUNNING
 from bothends.base.events import NotDone
 from bothends.core.consuming import OutcomeUnknown, is_not_sent
 from bothends.core.effect_states import OutsideCallNextAction, OutsideCallStatus, next_move, pause_s
@@ -184,6 +185,8 @@ class OnceCallExecutor:
         finally:
             self.running_names.discard(name)
             self.running_calls.discard(attempt.effect)
+            if (started := getattr(RUNNING.get(), "started", None)) is not None:
+                started.resume_cancellation(attempt.outputs)
         return _decode_result(attempt.result_type, encoded, name)
 
     def _refuse_if_it_may_replace_open_call(self, attempt: _CallAttempt) -> _Script:
@@ -261,7 +264,12 @@ class OnceCallExecutor:
                 if move is OutsideCallNextAction.HOLD:
                     yield from self._hold(attempt, row, open_call)
                 is_looked_up = move is OutsideCallNextAction.FIND_OUT
-                if is_looked_up and (found := (yield from self._look_up_unknown_outcome(attempt, row, open_call))) is not None:
+                try:
+                    found = (yield from self._look_up_unknown_outcome(attempt, row, open_call)) if is_looked_up else None
+                finally:
+                    if (started := getattr(RUNNING.get(), "started", None)) is not None:
+                        started.resume_cancellation(attempt.outputs)
+                if found is not None:
                     return found
                 if has_returned:
                     yield from self._hold(attempt, row, open_call)

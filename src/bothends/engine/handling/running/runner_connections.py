@@ -45,6 +45,13 @@ class RunAndCommitFencingCheck:
     No method may block, because an asynchronous runner calls them on its event loop.
     """
 
+    watches_abandoned_runs = False
+    """Whether the caller of an asynchronous runner handles RunAbandoned."""
+
+    def has_timed_out(self) -> bool:
+        """Returns whether the work item has been taken from this runner's thread."""
+        return False
+
     def connected(self, guard: Guard, driver: object) -> Steps[None]:
         """Yields the statements to execute on each new connection, before any transaction."""
         yield from ()

@@ -71,6 +71,9 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
     contexts: ClassVar[tuple[Callable[..., object], Callable[..., object]]]
     """The context classes of ordinary handlers and of batch handlers."""
 
+    _scope: HandlerScope | None = None
+    """The scope of the handler that is running."""
+
     def __init__(
         self,
         config: ConsumerRuntime,
@@ -139,6 +142,7 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
         run = orm.around(partial(call, event, ctx), ctx)
         # If these counts are unchanged after a failure, the handler has not touched the transaction.
         used_before = guard.statement_count, len(guard.emitted)
+        self._scope = scope
         RUNNING.set(scope)
         ASKING.set(scope.requests)
         try:
@@ -151,7 +155,7 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
             # From here on, ``ctx`` refuses to work. A thread or asyncio task that the handler has left running would otherwise
             # write in the next message's transaction.
             scope.over = True
-            self._is_before_begin = False
+            self._scope, self._is_before_begin = None, False
             not_awaited = close_unawaited(scope.expected) if scope.expected else None
 
         error = not_awaited if error is None else self._detect_outage(error, scope, orm)

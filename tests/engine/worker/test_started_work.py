@@ -1,0 +1,227 @@
+"""What a timed-out coroutine handler has started ends before its retry begins, and keeps its slot of a limit until then."""
+
+import asyncio
+import contextlib
+import subprocess
+import threading
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+
+import psutil
+import pytest
+
+from bothends import Limit, Retry, Transient
+from bothends.brokers.memory import MemoryBroker
+from tests.engine.worker.conftest import TOPIC
+from tests.engine.worker.working import Retirement, Run, lag, move_loop_clock, publish
+from tests.waiting import HANG_S, until
+
+TIMEOUT_S = 1000
+TWICE = Retry(attempts=2, first_s=0)
+only_sqlite = pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+
+
+@pytest.fixture
+def broker():
+    with contextlib.closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:
+        broker.create_topic(TOPIC, 1)
+        yield broker
+
+
+class Export:
+    """A blocking function whose first call lasts until ``may_end`` is set."""
+
+    def __init__(self):
+        self.seen, self.may_end = [], threading.Event()
+
+    def __call__(self):
+        self.seen.append("began")
+        if len(self.seen) == 1:
+            self.may_end.wait(2 * HANG_S)
+        self.seen.append("ended")
+        return 7
+
+
+@pytest.fixture
+def export():
+    yield (export := Export())
+    export.may_end.set()
+
+
+async def eventually(condition):
+    return await asyncio.to_thread(until, condition)
+
+
+@contextlib.asynccontextmanager
+async def working_on_loop(desk, broker, export=None, **options):
+    assert desk.config.number  # registers the consumer, which a handler's lock on SQLite would prevent
+    publish(broker, desk, [("1", "a")])
+    run = await asyncio.to_thread(Run, desk, broker, loop=asyncio.get_running_loop(), **options)
+    try:
+        yield run.worker
+    finally:
+        if export is not None:
+            export.may_end.set()
+        await asyncio.to_thread(run.stop)
+
+
+async def time_out_when(condition):
+    await eventually(condition)
+    move_loop_clock(TIMEOUT_S)
+
+
+def abandoned(worker):
+    return list(worker._slots.abandoned_threads.by_slot.values())
+
+
+def is_running(pid):
+    with contextlib.suppress(psutil.NoSuchProcess):
+        return psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
+    return False
+
+
+@pytest.mark.parametrize("how", ["to_thread", "own executor", "shield", "raises Transient"])
+async def test_the_retry_waits_for_a_function_on_a_thread(desk, broker, export, monkeypatch, how):
+    monkeypatch.setattr("bothends.engine.worker.abandoned_threads._GRACE_S", 10 * HANG_S)
+    after_shield = []
+
+    async def protected():
+        after_shield.append(await asyncio.to_thread(export))
+
+    async def handler(event, ctx):
+        if ctx.message.id == "other":
+            await ctx.begin()
+        elif how == "own executor":
+            await asyncio.get_running_loop().run_in_executor(executor, export)
+        elif how == "shield":
+            await asyncio.shield(protected())
+        else:
+            try:
+                await asyncio.to_thread(export)
+            except asyncio.CancelledError:
+                if how == "raises Transient":
+                    raise Transient("too slow") from None
+                raise
+
+    desk.declare(handler, effects=True, timeout_s=TIMEOUT_S, retry=TWICE, concurrency=2)
+    with ThreadPoolExecutor() as executor:
+        async with working_on_loop(desk, broker, export) as worker:
+            await time_out_when(lambda: export.seen)
+            await eventually(lambda: abandoned(worker) or len(export.seen) > 1)
+            publish(broker, desk, [("other", "b")])
+            await eventually(lambda: ("other",) in desk.rows("id", "inbox"))
+            assert export.seen == ["began"]
+            assert desk.rows("id", "parked") == []
+            export.may_end.set()
+            await eventually(lambda: len(export.seen) == 4 and not desk.rows("id", "parked"))
+    assert export.seen == ["began", "ended", "began", "ended"]
+    assert after_shield == ([7, 7] if how == "shield" else [])
+    assert desk.rows("id", "dead_letters") == []
+
+
+@pytest.mark.parametrize("effects", [True, False])
+async def test_a_function_on_a_thread_keeps_its_slot_and_retires_the_process(desk, broker, export, monkeypatch, effects):
+    monkeypatch.setattr("bothends.engine.worker.abandoned_threads._GRACE_S", 0.1)
+
+    async def handler(event, ctx):
+        await asyncio.to_thread(export)
+
+    one = Limit(f"one-{uuid.uuid4().hex}", running=1, by="amount")
+    desk.declare(handler, effects=effects, limit=one, timeout_s=TIMEOUT_S, retry=Retry(attempts=1))
+    async with working_on_loop(desk, broker, export, retire_process=(retirement := Retirement())):
+        await time_out_when(lambda: export.seen)
+        assert await eventually(lambda: desk.rows("reason", "dead_letters")) == [("handler_timeout",)]
+        publish(broker, desk, [("next", "b")])
+        await eventually(lambda: len(export.seen) > 1 or desk.rows("id", "parked"))
+        assert export.seen == ["began"]
+        await eventually(lambda: retirement.is_asked)
+        export.may_end.set()
+        await eventually(lambda: len(export.seen) == 4)
+
+
+@only_sqlite
+async def test_a_stuck_function_makes_a_dead_letter_if_the_process_cannot_retire(desk, broker, export, monkeypatch):
+    monkeypatch.setattr("bothends.engine.worker.abandoned_threads._GRACE_S", 0.1)
+
+    async def handler(event, ctx):
+        await asyncio.to_thread(export)
+
+    desk.declare(handler, effects=True, timeout_s=TIMEOUT_S, retry=TWICE)
+    async with working_on_loop(desk, broker, export):
+        await time_out_when(lambda: export.seen)
+        await eventually(lambda: len(export.seen) > 1 or desk.rows("id", "dead_letters"))
+        assert export.seen == ["began"]
+        assert "a thread or asyncio task that it has started has not ended" in desk.rows("error", "dead_letters")[0][0]
+
+
+@pytest.mark.parametrize("how", ["await", "gather"])
+async def test_the_result_of_a_call_on_a_thread_is_stored_after_the_timeout(desk, broker, export, how):
+    results, cancelled = [], []
+
+    async def sibling():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            cancelled.append(True)
+
+    async def handler(event, ctx):
+        charge = ctx.once("charge", lambda key: asyncio.to_thread(export), result=int)
+        if how == "gather" and ctx.attempt == 1:
+            await asyncio.gather(charge, sibling())
+        results.append((await charge, ctx.attempt))
+
+    desk.declare(handler, effects=True, timeout_s=TIMEOUT_S, retry=TWICE)
+    async with working_on_loop(desk, broker, export) as worker:
+        await time_out_when(lambda: export.seen)
+        [slot] = worker._slots._running
+        await eventually(slot.runner._is_overdue if how == "await" else lambda: cancelled)
+        export.may_end.set()
+        await eventually(lambda: results or desk.rows("id", "dead_letters"))
+    assert (results, export.seen) == ([(7, 2)], ["began", "ended"])
+
+
+@only_sqlite
+@pytest.mark.parametrize("effects", [True, False])
+@pytest.mark.parametrize("how", ["asyncio", "to_thread", "run_in_executor"])
+async def test_programs_and_tasks_end_with_a_timed_out_attempt_but_not_with_a_successful_one(desk, broker, how, effects):
+    command, started, found = "sleep 600 & echo $!; wait", [], []
+
+    def start_on_thread():
+        shell = subprocess.Popen(["sh", "-c", command], stdout=subprocess.PIPE)
+        with shell.stdout:
+            return shell, int(shell.stdout.readline())
+
+    async def start():
+        if how == "to_thread":
+            return await asyncio.to_thread(start_on_thread)
+        if how == "run_in_executor":
+            return await asyncio.get_running_loop().run_in_executor(None, start_on_thread)
+        shell = await asyncio.create_subprocess_shell(command, stdout=subprocess.PIPE)
+        return shell, int(await shell.stdout.readline())
+
+    async def handler(event, ctx):
+        if ctx.attempt == 2:
+            found.append([task.done() for _, _, task in started])
+            return
+        started.append((*await start(), asyncio.create_task(asyncio.Event().wait())))
+        if ctx.message.id == "slow":
+            try:
+                await asyncio.wait([started[0][2]])  # waiting for another message's task does not make it this one's
+            finally:
+                started[1][0].kill()  # this leaves the shell's program without a parent
+
+    desk.declare(handler, effects=effects, timeout_s=TIMEOUT_S, retry=TWICE)
+    try:
+        async with working_on_loop(desk, broker):
+            await eventually(lambda: lag(desk, broker) == 0)
+            publish(broker, desk, [("slow", "b")])
+            await time_out_when(lambda: len(started) == 2)
+            assert await eventually(lambda: found) == [[False, True]]
+            await eventually(lambda: not is_running(started[1][1]))
+            assert is_running(started[0][1])
+    finally:
+        for shell, pid, task in started:
+            task.cancel()
+            with contextlib.suppress(psutil.NoSuchProcess):
+                psutil.Process(pid).kill()
+            await (shell.communicate() if how == "asyncio" else asyncio.to_thread(shell.wait))
