@@ -6,7 +6,6 @@ Importing SQLAlchemy wherever it is installed would cost time and memory in ever
 import sys
 import threading
 from collections.abc import Callable
-from functools import wraps
 from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Any
@@ -19,6 +18,7 @@ class SqlalchemyListeners:
         self._register = register
         self._is_registered = False
         self._lock = threading.Lock()
+        self._is_finding = False
 
     def register(self) -> None:
         if not self._is_registered:
@@ -37,11 +37,16 @@ class SqlalchemyListeners:
 
     def find_spec(self, name: str, *arguments: Any) -> ModuleSpec | None:
         """Lets the other finders find SQLAlchemy, and extends its loader."""
-        if name != "sqlalchemy":
+        if name != "sqlalchemy" or self._is_finding:  # another finder may ask this one in turn
             return None
         finders = sys.meta_path[sys.meta_path.index(self) + 1 :]
         specs = (finder.find_spec(name, *arguments) for finder in finders if hasattr(finder, "find_spec"))
-        if (spec := next(filter(None, specs), None)) is not None and spec.loader is not None:
+        self._is_finding = True  # Python holds its import lock while it asks a finder
+        try:
+            spec: ModuleSpec | None = next(filter(None, specs), None)
+        finally:
+            self._is_finding = False
+        if spec is not None and spec.loader is not None:
             execute = spec.loader.exec_module
 
             def execute_and_watch(module: ModuleType) -> None:
@@ -55,11 +60,10 @@ class SqlalchemyListeners:
     def _register_before_first(self, engine_class: Any) -> None:
         """The listeners need ``sqlalchemy.orm``. Importing that now, under the import lock of ``sqlalchemy``, could deadlock
         with another handler's import. Nothing can be written without an engine, so they are registered then."""
-        initialize = engine_class.__init__
 
-        @wraps(initialize)
-        def register_and_initialize(*arguments: Any, **options: Any) -> None:
+        def register_and_create(cls: type, /, *arguments: Any, **options: Any) -> object:
             self.register()
-            initialize(*arguments, **options)
+            return object.__new__(cls)
 
-        engine_class.__init__ = register_and_initialize
+        # ``__init__`` cannot be wrapped, because ``create_engine`` reads the names of its options from that method's code.
+        engine_class.__new__ = staticmethod(register_and_create)

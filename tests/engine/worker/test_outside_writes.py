@@ -164,7 +164,7 @@ def test_an_added_row_that_is_never_committed_fails_the_attempt(desk, engine):
 @pytest.mark.parametrize(
     ("imported", "write"),
     [
-        ("import sqlalchemy", "sqlalchemy.create_engine(url).connect().exec_driver_sql(sql)"),
+        ("import sqlalchemy", "sqlalchemy.create_engine(url, hide_parameters=True).connect().exec_driver_sql(sql)"),
         ("import sqlalchemy.orm", "sqlalchemy.orm.Session(sqlalchemy.create_engine(url)).execute(sqlalchemy.text(sql))"),
     ],
     ids=["connection", "session"],
@@ -177,6 +177,12 @@ from bothends.testing import Harness
 
 url, sql = "sqlite:///other.db", "insert into stock values (1)"
 sqlite3.connect("other.db").execute("create table stock (amount)")
+
+class DelegatingFinder:
+    def find_spec(self, *arguments):
+        return next(filter(None, (finder.find_spec(*arguments) for finder in sys.meta_path if finder is not self)), None)
+
+sys.meta_path.insert(0, DelegatingFinder())
 service = Service("shop")
 
 @event("order.placed", key="order", topic="orders")
