@@ -2,69 +2,83 @@
 
 Such a thread may work for the call's function, which has passed it a job through a queue, and then it emits nothing in a run
 that gets the stored result. Or it may work for the handler, and then it emits again in every run. The worker cannot see which,
-so it compares the outcome: it restores a stored event only while the run has fewer such events of that type than the earlier
-run had. This never doubles an event, even if its content differs between runs.
+so it compares the outcome: restoring never gives a run more equal events, or more events of one type, than the earlier run had.
+An event that would exceed one of these numbers replaces a stored event, and takes its id.
 """
 
 import threading
-from collections import defaultdict
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Hashable, Iterable, Sequence
 
 from bothends.base.codecs.call_outputs import ConcurrentEvent
 from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.base.system.thread_inheritance import find_thread_or_task
 
-_Content = tuple[str, bytes | None, bytes | None]
 
-
-def _content(row: OutboxRow) -> _Content:
-    return row.topic, row.key, row.body
-
-
-@dataclass
-class _EventsOfType:
-    count: int = 0
-    """How many of these events the run will commit, whether it has emitted or restored them."""
-    emitted: set[_Content] = field(default_factory=set)
-    restored: dict[int, ConcurrentEvent] = field(default_factory=dict)
-    """The restored events that no emitted event has replaced, by ordinal."""
-    restored_by_content: dict[_Content, list[int]] = field(default_factory=lambda: defaultdict(list))
+def _groups_of(row: OutboxRow) -> tuple[Hashable, Hashable]:
+    """Returns what equal events have in common, and what events of one type have in common."""
+    return (row.type, row.topic, row.key, row.body, row.delay_s, row.deliver_at), row.type
 
 
 class ConcurrentEvents:
-    """Counts one run's events that come neither from the handler itself nor from a function of ``ctx.once``.
+    """Compares the stored events with those that one run emits neither in the handler itself nor in a function of ``ctx.once``.
 
     ``report`` is called with a stored event that gives way to an event with other content. That is right if only a timestamp
     differs, but it loses an event if the two were meant to be different events.
     """
 
-    def __init__(self, report: Callable[[OutboxRow], None]) -> None:
+    def __init__(self, stored: Iterable[ConcurrentEvent], report: Callable[[OutboxRow], None]) -> None:
         self.lock = threading.Lock()
-        """Must be held around ``note_emitted`` and ``restore``, until their results have been applied."""
+        """Must be held around the methods other than ``note_write``, until their results have been applied."""
         self._report = report
         self._latest: dict[object, ConcurrentEvent] = {}
         """The latest event of each thread or task."""
-        self._by_type: dict[str, _EventsOfType] = defaultdict(_EventsOfType)
-        self._seen_ordinals: set[int] = set()
+        self._known_ordinals: set[int] = set()
+        self._new_rows: list[OutboxRow] = []
+        """The emitted events that have replaced none."""
+        self.restored: dict[int, ConcurrentEvent] = {}
+        # Each of these has an entry for each group of ``_groups_of``.
+        self._unreplaced: dict[Hashable, dict[int, ConcurrentEvent]] = {}
+        self._stored_counts: dict[Hashable, int] = {}
+        self._emitted_counts: dict[Hashable, int] = {}
+        if stored:
+            self._note_stored(stored)
 
-    def note_emitted(self, ordinal: int, row: OutboxRow) -> tuple[ConcurrentEvent, ConcurrentEvent | None]:
-        """Returns the event as a running call stores it, and the restored event that it replaces, if there is one."""
-        events = self._by_type[row.type]
-        events.emitted.add(_content(row))
-        self._seen_ordinals.add(ordinal)
-        if not events.restored:
-            events.count += 1
-            return self._note_latest(ConcurrentEvent(ordinal, row, events.count)), None
-        equal = events.restored_by_content[_content(row)]
-        replaced = events.restored[equal[0]] if equal else next(iter(events.restored.values()))
-        if not equal:
-            self._report(replaced.row)
-        events.restored_by_content[_content(replaced.row)].remove(replaced.ordinal)
-        del events.restored[replaced.ordinal]
-        return self._note_latest(ConcurrentEvent(ordinal, row, replaced.count)), replaced
+    @property
+    def may_replace(self) -> bool:
+        return bool(self._unreplaced)
 
-    def _note_latest(self, event: ConcurrentEvent) -> ConcurrentEvent:
+    def _note_stored(self, stored: Iterable[ConcurrentEvent]) -> None:
+        for event in sorted(stored, key=lambda event: event.ordinal):
+            if event.ordinal not in self._known_ordinals:  # an event is stored with every call that was running
+                self._known_ordinals.add(event.ordinal)
+                for group, count in zip(_groups_of(event.row), (event.equal_count, event.count), strict=True):
+                    self._unreplaced.setdefault(group, {})[event.ordinal] = event
+                    self._stored_counts[group] = max(count, self._stored_counts.get(group, 0))
+
+    def _count(self, group: Hashable) -> int:
+        """Returns how many events of a group the run has, once all stored events are restored."""
+        return self._emitted_counts.get(group, 0) + len(self._unreplaced.get(group, ()))
+
+    def take_replaced(self, row: OutboxRow, *, is_counted: bool = False) -> ConcurrentEvent | None:
+        """Returns the stored event whose place ``row`` takes, if there is one. An equal event is preferred."""
+        for group in (groups := _groups_of(row)):
+            event = next(iter(self._unreplaced.get(group, {}).values()), None)
+            if event and (event.ordinal in self.restored or self._count(group) + (not is_counted) > self._stored_counts[group]):
+                for its_group in _groups_of(event.row):
+                    del self._unreplaced[its_group][event.ordinal]
+                if group is not groups[0]:
+                    self._report(event.row)
+                return event
+        return None
+
+    def note_emitted(self, ordinal: int, row: OutboxRow) -> ConcurrentEvent:
+        """Returns the event as a running call stores it."""
+        for group in (groups := _groups_of(row)):
+            self._emitted_counts[group] = self._emitted_counts.get(group, 0) + 1
+        if ordinal not in self._known_ordinals:
+            self._known_ordinals.add(ordinal)
+            self._new_rows.append(row)
+        event = ConcurrentEvent(ordinal, row, count=self._count(groups[1]), equal_count=self._count(groups[0]))
         self._latest[find_thread_or_task()] = event
         return event
 
@@ -75,18 +89,13 @@ class ConcurrentEvents:
 
     def restore(self, stored: Sequence[ConcurrentEvent]) -> list[ConcurrentEvent]:
         """Returns those of a call's stored events that this run lacks, in their order."""
-        wanted = {event.row.type: event.count for event in sorted(stored, key=lambda event: event.count)}
-        unseen = [event for event in stored if event.ordinal not in self._seen_ordinals]
-        self._seen_ordinals.update(event.ordinal for event in unseen)
-        for event in sorted(unseen, key=self._was_emitted):
-            events = self._by_type[event.row.type]
-            if events.count < wanted[event.row.type]:
-                events.count += 1
-                events.restored[event.ordinal] = event
-                events.restored_by_content[_content(event.row)].append(event.ordinal)
-            elif not self._was_emitted(event):
-                self._report(event.row)
-        return [event for event in unseen if event.ordinal in self._by_type[event.row.type].restored]
-
-    def _was_emitted(self, event: ConcurrentEvent) -> bool:
-        return _content(event.row) in self._by_type[event.row.type].emitted
+        if any(event.ordinal not in self._known_ordinals for event in stored):  # the call has ended after this run began
+            self._note_stored(stored)
+            self._new_rows = [row for row in self._new_rows if self.take_replaced(row, is_counted=True) is None]
+        lacking = [
+            event
+            for event in stored
+            if event.ordinal in self._unreplaced.get(event.row.type, ()) and event.ordinal not in self.restored
+        ]
+        self.restored.update((event.ordinal, event) for event in lacking)
+        return lacking

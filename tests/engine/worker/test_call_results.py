@@ -241,6 +241,79 @@ def test_of_two_events_during_a_call_only_the_one_that_the_retry_lacks_is_added(
     assert not desk.config.replaced_events.is_due(0)
 
 
+@pytest.mark.parametrize("retry_emits", ["before the call", "after the call"])
+def test_a_retry_that_emits_a_stored_event_again_keeps_all_ids(desk, retry_emits):
+    ids = []
+
+    def handler(_, ctx):
+        with job_queue() as hand_over:
+
+            def emit_if(condition):
+                if condition:
+                    hand_over(lambda: ids.append(ctx.emit(Booked("side"))))
+                return "done"
+
+            emit_if(ctx.attempt == 3 and retry_emits == "before the call")
+            ctx.once("label", lambda key: emit_if(True), result=str)
+            if ctx.attempt > 1:  # the event is now stored with two calls
+                ctx.once("mail", lambda key: emit_if(True), result=str)
+            emit_if(ctx.attempt == 3 and retry_emits == "after the call")
+        ids.append(ctx.emit(Booked("after")))
+        if ctx.attempt < 3:
+            raise Transient("a later step fails")
+
+    shop = Shop(desk.declare(handler, effects=True, retry=Retry(attempts=3)), is_async=False)
+    shop.deliver()
+    shop.retry(2)
+    assert ids == ids[:2] * 3
+    assert published(desk) == [("side", ids[0]), ("after", ids[1])]
+    assert not desk.config.replaced_events.is_due(0)
+
+
+def test_an_event_is_not_doubled_if_the_retry_emits_it_on_the_thread_that_made_the_call(desk):
+    def handler(_, ctx):
+        with job_queue() as first, job_queue() as second:
+            emit = partial(ctx.emit, Booked("side"))
+            first(lambda: ctx.once("label", lambda key: second(emit) or "label", result=str))
+            if ctx.attempt == 1:
+                raise Transient("a later step fails")
+            first(emit)  # a pool reuses this thread, which is now free sooner
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=False)
+    shop.deliver()
+    shop.retry()
+    assert [key for key, _ in published(desk)] == ["side"]
+
+
+def test_an_event_is_not_doubled_if_the_retry_omits_an_earlier_one(desk):
+    def handler(_, ctx):
+        with job_queue() as hand_over:
+            hand_over(lambda: ctx.emit(Booked("earlier" if ctx.attempt == 1 else "side")))
+            ctx.once("label", lambda key: hand_over(lambda: ctx.emit(Booked("side"))) or "label", result=str)
+        if ctx.attempt == 1:
+            raise Transient("a later step fails")
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=False)
+    shop.deliver()
+    shop.retry()
+    assert [key for key, _ in published(desk)] == ["side"]
+
+
+def test_a_replaced_event_is_reported_if_only_its_delay_differs(desk):
+    def handler(_, ctx):
+        with job_queue() as hand_over:
+            add = partial(ctx.emit, Booked("same"), delay=timedelta(days=1))
+            ctx.once("label", lambda key: hand_over(add) or "label", result=str)
+            hand_over(lambda: ctx.emit(Booked("same")))
+        if ctx.attempt == 1:
+            raise Transient("a later step fails")
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=False)
+    shop.deliver()
+    shop.retry()
+    assert desk.config.replaced_events.is_due(0)
+
+
 def test_a_call_works_while_a_test_has_replaced_the_thread_class(desk):
     def handler(_, ctx):
         with patch("threading.Thread", lambda **options: None):

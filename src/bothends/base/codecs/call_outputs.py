@@ -16,6 +16,8 @@ class ConcurrentEvent(msgspec.Struct, omit_defaults=True):
     row: OutboxRow
     count: int
     """How many such events of this type the run had with this one."""
+    equal_count: int = 1
+    """How many of them were equal to this one."""
     postponed_writes: list[bytes] = []
     """What must be written with the event, such as the result row of a Django task."""
 

@@ -66,9 +66,10 @@ class EffectsHandlerScope(HandlerScope):
         """The outputs of this run's calls whose functions are running, by ``id``."""
         self._task: asyncio.Task[Any] | None = asyncio.current_task() if runner.is_async else None
         self._added_ordinals: set[int] = set()
-        self._callers: dict[object, tuple[object, ...]] = {find_thread_or_task(): ()}
+        self._handlers_thread = find_thread_or_task()
+        self._callers: dict[object, tuple[object, ...]] = {self._handlers_thread: ()}
         """The handler's thread or task, and those that have called ``ctx.once``, each with the functions that it is in."""
-        self._concurrent = ConcurrentEvents(self._report_replaced_event)
+        self._concurrent = ConcurrentEvents(self._calls.concurrent_events, self._report_replaced_event)
         config = runner.config
         self._effects = OnceCallExecutor(
             config.store.effects,
@@ -127,9 +128,9 @@ class EffectsHandlerScope(HandlerScope):
 
     def emit(self, event: object, arguments: dict[str, Any]) -> str:
         self._require_handler_running("emit()")
+        if find_thread_or_task() is not self._handlers_thread and not self._find_enclosing_calls():
+            return self._emit_concurrently(event, arguments)
         ordinal, row = self._make_numbered_row(event, arguments)
-        if self._is_unattributed():
-            return self._add_concurrent_event(ordinal, row)
         self._add_event(ordinal, row)
         return row.id
 
@@ -170,26 +171,33 @@ class EffectsHandlerScope(HandlerScope):
         """Returns whether the caller is a thread or task that may be working either for the handler or for a function."""
         return find_thread_or_task() not in self._callers and not self._find_enclosing_calls()
 
-    def _add_concurrent_event(self, ordinal: int, row: OutboxRow) -> str:
-        """Adds the event of such a thread or task, and returns the id under which it will be published."""
+    def _emit_concurrently(self, event: object, arguments: dict[str, Any]) -> str:
+        """Adds the event of a thread or task beside the handler. One that has made a call works for the handler, so its event
+        is not stored. It may still replace a stored event, since a pool can give a job to another thread in each run."""
         with self._concurrent.lock:
-            event, replaced = self._concurrent.note_emitted(ordinal, row)
-            for outputs in list(self._running_outputs.values()):
-                outputs.concurrent_events.append(event)
-            if replaced is None:
+            make_row = partial(self._make_row, self._delivery, event=event, arguments=arguments)
+            replaced = self._concurrent.take_replaced(make_row(self._next_ordinal)) if self._concurrent.may_replace else None
+            # A new ordinal for a replacement would change the ids of all later events.
+            ordinal, row = (
+                (replaced.ordinal, make_row(replaced.ordinal)) if replaced else self._make_numbered_row(event, arguments)
+            )
+            emitted = self._concurrent.note_emitted(ordinal, row)
+            for outputs in list(self._running_outputs.values()) if self._is_unattributed() else ():
+                outputs.concurrent_events.append(emitted)
+            if (restored := self._concurrent.restored.get(ordinal)) is None:
                 self._buffer_outbox_row(row)
                 return row.id
             buffered = self._attached.guard.emitted if self.begun else self.rows_added
-            if replaced.row not in buffered:  # it has been written already
-                return replaced.row.id
-            buffered[buffered.index(replaced.row)] = row
-            for write in replaced.postponed_writes:
+            if restored.row in buffered:  # else it has been written already
+                buffered[buffered.index(restored.row)] = row
+            for write in restored.postponed_writes:
                 self.postponed_writes.remove(write)
             return row.id
 
     def _restore_concurrent_events(self, stored: list[ConcurrentEvent]) -> None:
         with self._concurrent.lock:
             for event in self._concurrent.restore(stored):
+                self._taken_ordinals.setdefault(event.ordinal, event.row)
                 self._buffer_outbox_row(event.row)
                 self.postponed_writes += event.postponed_writes
             for outputs in self._find_enclosing_calls():
