@@ -79,7 +79,6 @@ FINDINGS = {
 }
 """The kinds of findings that show what a line tells, if it lasts."""
 PASSING = {
-    "asyncio_tasks_cancelled",
     "batch_failed",
     "child_killed",
     "connection_refused",

@@ -1,131 +1,164 @@
 """Tracks what one call of a coroutine handler has started, because cancelling the handler does not end it: functions on the
-threads of an executor, programs, and asyncio tasks.
+threads of an executor, programs, and ``ctx.once`` calls in other asyncio tasks.
 
-Python has no hook for the first two, so ``track_started_work`` wraps the methods that start them. The wrappers change nothing
-outside a coroutine handler. Asyncio tasks are looked for only at the timeout. So a handler that starts nothing pays nothing.
+An asyncio task or a function that the cancellation does not reach may belong to a shared client, and serve other messages. So
+it is left alone, together with the programs that it has started.
+
+Python has no hook for functions and programs, so ``track_started_work`` wraps the methods that start them. The wrappers change
+nothing outside a coroutine handler, and a handler that starts nothing pays nothing.
 """
 
 from __future__ import annotations
 
 import asyncio
-import gc
 import socket
 import subprocess
 import threading
 from collections.abc import Callable
 from concurrent.futures import CancelledError, ThreadPoolExecutor
 from contextlib import suppress
-from contextvars import Context, ContextVar
+from contextvars import ContextVar
+from dataclasses import dataclass
 from functools import partial, wraps
 from typing import Any
 
 from bothends.base.contexts import RUNNING
 from bothends.base.system.thread_inheritance import get_inherited
-from bothends.base.system.thread_programs import Program, find_running, read_program
+from bothends.base.system.thread_programs import Program, find_running, kill_programs, read_program
 
 STARTED: ContextVar[StartedWork | None] = ContextVar("bothends_started_work", default=None)
-"""Set where the running handler does not identify the owner: in an executor's job, and in an ``async def`` Django task."""
+"""Set where the running handler does not identify the owner: in an ``async def`` Django task."""
 RUNNING_JOBS: set[object] = set()
 """The tracked functions that run now in this process. Python waits for them before it exits."""
 _MARK = "_bothends_tracks_started_work"
 _PRUNE_EVERY = 256
 
 
+@dataclass(eq=False, slots=True)
+class _Origin:
+    """Where a program is started: in an asyncio task, or in a function that this task has passed to an executor."""
+
+    owner: StartedWork
+    task: asyncio.Task[Any] | None
+    job: asyncio.Future[Any] | None = None
+
+    def is_cancelled_job(self) -> bool:
+        return self.job is not None and self.job.cancelled()
+
+    def goes_on(self) -> bool:
+        if self.job is not None and not self.job.done():
+            return True
+        task = self.task
+        return not (task is None or task is self.owner.handler_task or task.done() or task.cancelling())
+
+
+class _ThreadState(threading.local):
+    origin: _Origin | None = None
+    """The function that this thread runs. A context variable would be hidden by the context of ``asyncio.to_thread``."""
+
+
+_THREAD = _ThreadState()
+
+
 class StartedWork:
     """What one handler call has started. Any thread may add to it, but its timeout must be handled on the event loop."""
 
     def __init__(self) -> None:
-        self.programs: set[Program] = set()
         self.is_timed_out = False
+        self.handler_task: asyncio.Task[Any] | None = None
+        """The asyncio task that runs the handler. Its programs are killed although it outlasts the handler."""
         self._lock = threading.Lock()
-        self._unfinished: set[object] = set()
-        """The functions that are running, and after the timeout also the asyncio tasks."""
-        self._has_ended = False
+        self._programs: dict[Program, _Origin] = {}
+        self._running_jobs: set[_Origin] = set()
+        self._running_calls: set[object] = set()
         self._on_end: Callable[[], None] | None = None
         self._call_jobs: set[_CallJob] = set()
         self._cancelled_calls: list[object] = []
         """The ``ctx.once`` calls that raise CancelledError once their outcome is stored."""
-        self._shielded: set[asyncio.Task[Any]] = set()
 
-    def add_program(self, pid: int) -> None:
+    def add_program(self, pid: int, origin: _Origin) -> None:
         if (program := read_program(pid)) is not None:
             with self._lock:
-                self.programs.add(program)
-                if len(self.programs) % _PRUNE_EVERY == 0:
-                    self.programs &= find_running(self.programs)
+                self._programs[program] = origin
+                if len(self._programs) % _PRUNE_EVERY == 0:
+                    self._programs = {old: where for old, where in self._programs.items() if read_program(old.pid) == old}
 
     def start_job(self, submit: Callable[[Callable[[], Any]], asyncio.Future[Any]], function: Callable[[], Any]) -> Any:
         """Passes ``function`` to an executor through ``submit``, and returns the future of its result."""
-        if not (calls := get_inherited()):
-            return submit(partial(self._run_job, function, None))
-        job = _CallJob(partial(self._cancelled_calls.append, calls[0]))
-        job.follow(submit(partial(self._run_job, function, job)))
-        self._call_jobs.add(job)
-        job.add_done_callback(self._call_jobs.discard)
-        return job
+        origin = _Origin(self, _get_current_task())
+        call_job = _CallJob(partial(self._cancelled_calls.append, calls[0])) if (calls := get_inherited()) else None
+        origin.job = submit(partial(self._run_job, function, origin, call_job))
+        if call_job is None:
+            return origin.job
+        call_job.follow(origin.job)
+        self._call_jobs.add(call_job)
+        call_job.add_done_callback(self._call_jobs.discard)
+        return call_job
 
-    def _run_job(self, function: Callable[[], Any], job: _CallJob | None) -> Any:
+    def _run_job(self, function: Callable[[], Any], origin: _Origin, call_job: _CallJob | None) -> Any:
         with self._lock:
-            if self._has_ended:  # the job was still queued, and the retry may have begun
+            if origin.is_cancelled_job():  # the job was still queued, and the retry may have begun
                 raise CancelledError
-            self._unfinished.add(running := object())
-        RUNNING_JOBS.add(running)
-        if job is not None:
-            job.has_begun = True
-        token = STARTED.set(self)
+            self._running_jobs.add(origin)
+        RUNNING_JOBS.add(origin)
+        if call_job is not None:
+            call_job.has_begun = True
+        outer, _THREAD.origin = _THREAD.origin, origin
         try:
             return function()
         finally:
-            STARTED.reset(token)
-            RUNNING_JOBS.discard(running)
-            self._note_finished(running)
+            _THREAD.origin = outer
+            RUNNING_JOBS.discard(origin)
+            self.note_finished(origin)
 
-    def _note_finished(self, finished: object) -> None:
+    def add_call(self, call: object) -> None:
+        """Notes a ``ctx.once`` call that can outlast the handler. ``note_finished`` must follow."""
         with self._lock:
-            self._unfinished.discard(finished)
-            on_end = None if self._unfinished else self._on_end
-            if on_end is not None:
-                self._has_ended, self._on_end = True, None
-        if on_end is not None:
-            on_end()
+            self._running_calls.add(call)
 
-    def note_timeout(self, scope: object = None) -> None:
+    def note_finished(self, job_or_call: object) -> None:
+        with self._lock:
+            self._running_jobs.discard(job_or_call)
+            self._running_calls.discard(job_or_call)
+            if (on_end := self._on_end) is None or self._is_unfinished():
+                return
+            self._on_end = None
+        self.kill_programs()
+        on_end()
+
+    def _is_unfinished(self) -> bool:
+        return bool(self._running_calls) or any(job.is_cancelled_job() for job in self._running_jobs)
+
+    def note_timeout(self) -> None:
         """Must be called just before the handler is cancelled. Its cleanup may kill a shell, after which that shell's programs
-        cannot be found, and the cancellation removes the trace of ``asyncio.shield``."""
+        cannot be found."""
         self.is_timed_out = True
         with self._lock:
-            self.programs |= find_running(self.programs)
+            for program, origin in self._programs.copy().items():
+                self._programs.update(dict.fromkeys(find_running({program}), origin))
         for job in self._call_jobs:
             job.postpones_cancellation = job.has_begun
-        if scope is not None:
-            self._shielded = {task for task in _find_tasks(scope) if _is_shielded(task)}
 
     def resume_cancellation(self, call: object) -> None:
         """Raises the cancellation that was postponed until the end of this ``ctx.once`` call, if there is one."""
         if any(cancelled is call for cancelled in self._cancelled_calls):
             raise asyncio.CancelledError
 
-    def cancel_tasks(self, scope: object) -> tuple[list[asyncio.Task[Any]], set[str]]:
-        """Cancels the asyncio tasks that a timed-out handler has left, unless they are shielded or inside a ``ctx.once`` call.
-        Returns all of them, and the names of those that it has cancelled."""
-        tasks = [task for task in _find_tasks(scope) if task is not asyncio.current_task()]
+    def kill_programs(self) -> None:
+        """Kills the programs, except those of the asyncio tasks and functions that go on."""
         with self._lock:
-            self._unfinished.update(tasks)
-        cancelled: set[str] = set()
-        for task in tasks:
-            task.add_done_callback(self._note_finished)
-            if not (task.cancelling() or task in self._shielded or _get_context(task).copy().run(get_inherited)):
-                task.cancel()
-                cancelled.add(getattr(task.get_coro(), "__qualname__", "?"))
-        return tasks, cancelled
+            ended = {program for program, origin in self._programs.items() if not origin.goes_on()}
+        kill_programs(ended)
 
     def end_if_finished(self, otherwise: Callable[[], None] | None = None) -> bool:
-        """Returns whether no function and no asyncio task is left. If any is, the thread that finishes the last one calls
-        ``otherwise``. No further function begins after that."""
+        """Kills the programs and returns True if no cancelled function and no call is still running. If any is, the thread
+        that finishes the last one kills the programs and calls ``otherwise``."""
         with self._lock:
-            self._has_ended = not self._unfinished
-            self._on_end = None if self._has_ended else otherwise
-            return self._has_ended
+            if self._is_unfinished():
+                self._on_end = otherwise
+                return False
+        self.kill_programs()
+        return True
 
 
 class _CallJob(asyncio.Future[Any]):
@@ -161,25 +194,19 @@ class _CallJob(asyncio.Future[Any]):
         return super().cancel(msg)
 
 
-def _find_tasks(scope: object) -> list[asyncio.Task[Any]]:
-    return [task for task in asyncio.all_tasks() if _get_context(task).get(RUNNING) is scope]
+def _get_current_task() -> asyncio.Task[Any] | None:
+    loop = asyncio._get_running_loop()
+    return None if loop is None else asyncio.current_task(loop)
 
 
-def _get_context(task: Any) -> Context:
-    if hasattr(task, "get_context"):
-        return task.get_context()  # type: ignore[no-any-return]
-    # Python 3.11 hides a task's context, but gives it to the garbage collector before those of the task's callbacks.
-    found = (getattr(task, "_context", None), *gc.get_referents(task))
-    return next((context for context in found if isinstance(context, Context)), Context())
+def _note_program(pid: int) -> None:
+    if (origin := _THREAD.origin) is not None:
+        origin.owner.add_program(pid, origin)
+    elif (started := find_owner()) is not None:
+        started.add_program(pid, _Origin(started, _get_current_task()))
 
 
-def _is_shielded(task: asyncio.Task[Any]) -> bool:
-    """Only the names of its callbacks show that a task was passed to ``asyncio.shield``."""
-    callbacks = getattr(task, "_callbacks", None) or ()
-    return any(getattr(callback, "__qualname__", "").startswith("shield.") for callback, _ in callbacks)
-
-
-def _find_owner() -> StartedWork | None:
+def find_owner() -> StartedWork | None:
     """Returns the record of the handler call that the current code belongs to. What a finished call has left running, such as
     a shared client's background task, belongs to none."""
     if (started := STARTED.get()) is not None:
@@ -187,10 +214,10 @@ def _find_owner() -> StartedWork | None:
     scope: Any = RUNNING.get()
     if not getattr(getattr(scope, "runner", None), "is_async", False):
         return None
-    if scope.started is None and not scope.over:
-        scope.started = StartedWork()
-    started = scope.started
-    return started if started is not None and (started.is_timed_out or not scope.over) else None
+    if scope.over:
+        return None
+    started = scope.started = scope.started or StartedWork()
+    return started
 
 
 def track_started_work(loop: asyncio.AbstractEventLoop) -> None:
@@ -213,8 +240,7 @@ def _wrap(owner: object, name: str, make_wrapper: Callable[[Any], Callable[..., 
 def _wrap_popen(original: Callable[..., None]) -> Callable[..., None]:
     def start(process: subprocess.Popen[Any], /, *arguments: Any, **options: Any) -> None:
         original(process, *arguments, **options)
-        if (started := _find_owner()) is not None:
-            started.add_program(process.pid)
+        _note_program(process.pid)
 
     return start
 
@@ -222,8 +248,7 @@ def _wrap_popen(original: Callable[..., None]) -> Callable[..., None]:
 def _wrap_subprocess_method(original: Callable[..., Any]) -> Callable[..., Any]:
     async def start(*arguments: Any, **options: Any) -> Any:
         transport, protocol = await original(*arguments, **options)
-        if (started := _find_owner()) is not None:
-            started.add_program(transport.get_pid())
+        _note_program(transport.get_pid())
         return transport, protocol
 
     return start
@@ -233,7 +258,7 @@ def _wrap_run_in_executor(original: Callable[..., Any]) -> Callable[..., Any]:
     def run_in_executor(executor: Any, func: Callable[..., Any], *arguments: Any) -> Any:
         # Other executors pickle their jobs. Looking up a host's name has no effect that a retry must wait for.
         is_tracked = executor is None or (isinstance(executor, ThreadPoolExecutor) and not _has_interpreters(executor))
-        if not is_tracked or func is socket.getaddrinfo or (started := _find_owner()) is None:
+        if not is_tracked or func is socket.getaddrinfo or (started := find_owner()) is None:
             return original(executor, func, *arguments)
         return started.start_job(partial(original, executor), partial(func, *arguments))
 

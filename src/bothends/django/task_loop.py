@@ -23,7 +23,6 @@ from asgiref.sync import SyncToAsync, async_to_sync
 from bothends.base.started_work import STARTED, StartedWork, track_started_work
 from bothends.base.system.executors import EXECUTOR, route_default_executor
 from bothends.base.system.thread_loop import explain_other_loop
-from bothends.base.system.thread_programs import kill_programs
 from bothends.core.thread_context import empty_context
 from bothends.telemetry import logs
 
@@ -123,7 +122,7 @@ class AsyncTaskCall:
     def _kill_programs_after_timeout(self) -> None:
         # The worker gives up on the attempt before the coroutine is cancelled, and retries it even if it returns in between.
         if self._started.is_timed_out or self._has_timed_out():
-            kill_programs(self._started.programs)
+            self._started.kill_programs()
 
     # What ``async_to_sync`` needs of an event loop
 
@@ -175,6 +174,7 @@ class AsyncTaskCall:
                 self._queue.calls.discard(self)
 
     async def _await(self, start: Callable[[], Awaitable[object]]) -> object:
+        self._started.handler_task = asyncio.current_task()
         try:
             async with asyncio.timeout(None) as limit:
                 self._expire_when_due(limit)

@@ -2,6 +2,8 @@
 
 import asyncio
 import contextlib
+import os
+import signal
 import subprocess
 import threading
 import uuid
@@ -11,6 +13,7 @@ import psutil
 import pytest
 
 from bothends import Limit, Retry, Transient
+from bothends.base.system.thread_programs import kill_programs, read_program
 from bothends.brokers.memory import MemoryBroker
 from tests.engine.worker.conftest import TOPIC
 from tests.engine.worker.working import Retirement, Run, lag, move_loop_clock, publish
@@ -80,21 +83,19 @@ def is_running(pid):
     return False
 
 
-@pytest.mark.parametrize("how", ["to_thread", "own executor", "shield", "raises Transient"])
+@pytest.mark.parametrize("how", ["to_thread", "own executor", "gather", "shielded call", "raises Transient"])
 async def test_the_retry_waits_for_a_function_on_a_thread(desk, broker, export, monkeypatch, how):
     monkeypatch.setattr("bothends.engine.worker.abandoned_threads._GRACE_S", 10 * HANG_S)
-    after_shield = []
-
-    async def protected():
-        after_shield.append(await asyncio.to_thread(export))
 
     async def handler(event, ctx):
         if ctx.message.id == "other":
             await ctx.begin()
         elif how == "own executor":
             await asyncio.get_running_loop().run_in_executor(executor, export)
-        elif how == "shield":
-            await asyncio.shield(protected())
+        elif how == "gather":
+            await asyncio.gather(asyncio.to_thread(export), asyncio.sleep(0))
+        elif how == "shielded call" and ctx.attempt == 1:
+            await asyncio.shield(ctx.once("export", lambda key: asyncio.to_thread(export), result=int))
         else:
             try:
                 await asyncio.to_thread(export)
@@ -115,7 +116,6 @@ async def test_the_retry_waits_for_a_function_on_a_thread(desk, broker, export, 
             export.may_end.set()
             await eventually(lambda: len(export.seen) == 4 and not desk.rows("id", "parked"))
     assert export.seen == ["began", "ended", "began", "ended"]
-    assert after_shield == ([7, 7] if how == "shield" else [])
     assert desk.rows("id", "dead_letters") == []
 
 
@@ -151,7 +151,7 @@ async def test_a_stuck_function_makes_a_dead_letter_if_the_process_cannot_retire
         await time_out_when(lambda: export.seen)
         await eventually(lambda: len(export.seen) > 1 or desk.rows("id", "dead_letters"))
         assert export.seen == ["began"]
-        assert "a thread or asyncio task that it has started has not ended" in desk.rows("error", "dead_letters")[0][0]
+        assert "a function or call that it has started has not ended" in desk.rows("error", "dead_letters")[0][0]
 
 
 @pytest.mark.parametrize("how", ["await", "gather"])
@@ -182,8 +182,8 @@ async def test_the_result_of_a_call_on_a_thread_is_stored_after_the_timeout(desk
 
 @only_sqlite
 @pytest.mark.parametrize("effects", [True, False])
-@pytest.mark.parametrize("how", ["asyncio", "to_thread", "run_in_executor"])
-async def test_programs_and_tasks_end_with_a_timed_out_attempt_but_not_with_a_successful_one(desk, broker, how, effects):
+@pytest.mark.parametrize("how", ["asyncio", "finished task", "to_thread", "run_in_executor"])
+async def test_programs_end_with_a_timed_out_attempt_but_not_with_a_successful_one(desk, broker, how, effects):
     command, started, found = "sleep 600 & echo $!; wait", [], []
 
     def start_on_thread():
@@ -201,12 +201,12 @@ async def test_programs_and_tasks_end_with_a_timed_out_attempt_but_not_with_a_su
 
     async def handler(event, ctx):
         if ctx.attempt == 2:
-            found.append([task.done() for _, _, task in started])
+            found.append(True)
             return
-        started.append((*await start(), asyncio.create_task(asyncio.Event().wait())))
+        started.append(await (asyncio.create_task(start()) if how == "finished task" else start()))
         if ctx.message.id == "slow":
             try:
-                await asyncio.wait([started[0][2]])  # waiting for another message's task does not make it this one's
+                await asyncio.Event().wait()
             finally:
                 started[1][0].kill()  # this leaves the shell's program without a parent
 
@@ -216,12 +216,69 @@ async def test_programs_and_tasks_end_with_a_timed_out_attempt_but_not_with_a_su
             await eventually(lambda: lag(desk, broker) == 0)
             publish(broker, desk, [("slow", "b")])
             await time_out_when(lambda: len(started) == 2)
-            assert await eventually(lambda: found) == [[False, True]]
+            await eventually(lambda: found)
             await eventually(lambda: not is_running(started[1][1]))
             assert is_running(started[0][1])
     finally:
-        for shell, pid, task in started:
-            task.cancel()
+        for shell, pid in started:
             with contextlib.suppress(psutil.NoSuchProcess):
                 psutil.Process(pid).kill()
-            await (shell.communicate() if how == "asyncio" else asyncio.to_thread(shell.wait))
+            await (asyncio.to_thread(shell.wait) if isinstance(shell, subprocess.Popen) else shell.communicate())
+
+
+@only_sqlite
+@pytest.mark.parametrize("how", ["task", "task in a call", "function"])
+async def test_a_shared_clients_background_work_outlasts_the_attempt_that_started_it(desk, broker, export, monkeypatch, how):
+    monkeypatch.setattr("bothends.engine.worker.abandoned_threads._GRACE_S", 0.1)
+    background, programs, retried = [], [], []
+
+    def serve_on_thread():
+        with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as program:
+            programs.append(program.pid)
+            export()
+
+    async def serve():
+        program = await asyncio.create_subprocess_exec("cat", stdin=subprocess.PIPE)
+        try:
+            programs.append(program.pid)
+            await asyncio.to_thread(export)
+            await asyncio.to_thread(export)
+        finally:
+            program.stdin.close()
+            await program.wait()
+
+    async def open_client(key=None):
+        loop = asyncio.get_running_loop()
+        background.append(loop.run_in_executor(None, serve_on_thread) if how == "function" else loop.create_task(serve()))
+
+    async def handler(event, ctx):
+        if ctx.attempt == 1:
+            await (ctx.once("open", open_client, result=type(None)) if how == "task in a call" else open_client())
+            background.append(None)
+            await asyncio.Event().wait()
+        retried.append(True)
+
+    one = Limit(f"one-{uuid.uuid4().hex}", running=1)
+    desk.declare(handler, effects=True, limit=one, timeout_s=TIMEOUT_S, retry=TWICE)
+    async with working_on_loop(desk, broker, export):
+        await time_out_when(lambda: export.seen and len(background) == 2)
+        await eventually(lambda: retried or desk.rows("id", "dead_letters"))
+        is_program_running = is_running(programs[0])
+        export.may_end.set()
+        outcomes = await asyncio.gather(background[0], return_exceptions=True)
+    assert (retried, is_program_running, outcomes) == ([True], True, [None])
+
+
+def test_a_shell_does_not_begin_its_next_command_while_its_programs_are_killed(monkeypatch):
+    def kill_and_let_others_run(pid, number, kill=os.kill):
+        kill(pid, number)
+        if number == signal.SIGKILL:
+            until(lambda: not is_running(pid))
+
+    with contextlib.ExitStack() as ending:
+        command = ["sh", "-c", "sleep 600 & echo began; wait; echo went on"]
+        shells = [ending.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE)) for _ in range(20)]
+        assert {shell.stdout.readline() for shell in shells} == {b"began\n"}
+        monkeypatch.setattr(os, "kill", kill_and_let_others_run)
+        kill_programs({read_program(shell.pid) for shell in shells})
+        assert {shell.stdout.read() for shell in shells} == {b""}

@@ -36,10 +36,13 @@ def find_running(programs: set[Program]) -> set[Program]:
 
 
 def kill_programs(programs: set[Program]) -> None:
-    """Kills those of the programs that still run, and the programs that they have started since."""
-    for program in find_running(programs):
-        with contextlib.suppress(ProcessLookupError, PermissionError):  # it has ended, or runs as another user
-            os.kill(program.pid, signal.SIGKILL)
+    """Kills those of the programs that still run, and the programs that they have started since. All are stopped first,
+    because a shell that sees its program die would begin its next command."""
+    for number in (signal.SIGSTOP, signal.SIGKILL) if programs else ():
+        programs = find_running(programs)
+        for program in programs:
+            with contextlib.suppress(ProcessLookupError, PermissionError):  # it has ended, or runs as another user
+                os.kill(program.pid, number)
 
 
 def _with_descendants(programs: list[Program]) -> set[Program]:

@@ -11,8 +11,8 @@ keeps the key's lease meanwhile. Any thread keeps its slots of concurrency limit
         └─ the grace period is over ─▶ stuck ─▶ the process retires, and keeps the key's lease until it ends
                                           └─ it cannot retire ─▶ dead letter
 
-A coroutine handler is cancelled instead. If functions on threads or asyncio tasks that it has started go on, they count
-together as one abandoned thread, which is not interrupted.
+A coroutine handler is cancelled instead. If its ``ctx.once`` calls, or functions on threads that it was awaiting, go on, they
+count together as one abandoned thread, which is not interrupted.
 
 While a slot waits for a thread, its message counts towards ``concurrency`` and delays the rest of its batch. A retry can still
 overlap the thread if this process is cut off from the database for longer than ``lease_s``, or if the run was given back
@@ -192,7 +192,7 @@ class AbandonedThreadWatcher:
     def _stop_waiting(self, late: AbandonedThread, *, retires: bool) -> None:
         assert late.key is not None
         config = self._shared.config
-        left = "a thread or asyncio task that it has started" if late.thread_id is None else "its thread"
+        left = "a function or call that it has started" if late.thread_id is None else "its thread"
         cause = f"{late.cause}, and {left} has not ended"
         if retires or late.is_in_call:
             self._host.withheld_keys[late] = StuckThreadKeyLease(config.number, late.key, config.worker, config.lease_s)

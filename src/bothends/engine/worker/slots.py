@@ -186,7 +186,7 @@ class HandlerRunScheduler:
         started = run.started
         timed_out = TimedOutWorkItem(slot.permit.work, run.culprits, None)
         thread = self.abandoned_threads.add(started, None, timed_out.work.effects, timed_out)
-        thread.programs, thread.raised = started.programs, run.error
+        thread.raised = run.error
         steps = slot.take_over_timed_out_work(timed_out, thread)
         steps = self._log_timeout_before(steps, timed_out, len(self.abandoned_threads.by_slot))
         if started.end_if_finished(otherwise=partial(self._note_ended, started)):

@@ -12,7 +12,6 @@ from typing import Any, cast
 
 from bothends.base.contexts import RUNNING, AsyncBatchContext
 from bothends.base.started_work import StartedWork
-from bothends.base.system.thread_programs import kill_programs
 from bothends.core.consuming import HandlerTimeout
 from bothends.engine.handling.running.context_variables import create_run_context
 from bothends.engine.handling.running.effects_scope import EffectsHandlerScope
@@ -33,11 +32,6 @@ from bothends.errors import Permanent, RetryAfter, Transient
 from bothends.stores.connection import AsyncConnection, DriverTransactionState
 from bothends.stores.guard import Guard
 from bothends.stores.steps import AsyncSqlExecutor, Calls, Sql, SqlExecutor, Steps, drive_async, run_async
-from bothends.telemetry import logs
-
-_TASKS_END_S = 0.1
-"""Seconds that the asyncio tasks of a timed-out handler get to end before its run is abandoned."""
-_log = logs.get("worker")
 
 
 class RunAbandoned(ThreadAbandoned):
@@ -184,32 +178,20 @@ class AsyncHandlerRunner(HandlerRunnerBase[AsyncConnection]):
             if not limit.expired():
                 return error
             if isinstance(error, Permanent | RetryAfter | Transient):
-                return await self._end_started_work(culprits, error)
+                return self._end_started_work(culprits, error)
         else:
             if self.cancelled:
                 raise self._convert_cancellation()
             if not (limit.expired() and self.attached is not None and _has_lost_transaction(self.attached.guard)):
                 return None
-        return await self._end_started_work(culprits, HandlerTimeout(f"the handler ran longer than timeout_s={timeout_s:g}"))
+        return self._end_started_work(culprits, HandlerTimeout(f"the handler ran longer than timeout_s={timeout_s:g}"))
 
-    async def _end_started_work(self, culprits: Sequence[Delivery], error: BaseException) -> BaseException:
+    def _end_started_work(self, culprits: Sequence[Delivery], error: BaseException) -> BaseException:
         """Ends what a timed-out handler has started, or else abandons its run. Returns ``error``."""
         if (scope := self._scope) is None or (started := scope.started) is None:
             return error
         scope.over = True
-        tasks, cancelled = started.cancel_tasks(scope)
-        if cancelled:
-            _log.warning(
-                "asyncio_tasks_cancelled",
-                coroutines=", ".join(sorted(cancelled)),
-                effect="a timed-out handler had started them; a shared client that needs them no longer works in this process",
-                do="create shared clients in the service's lifespan",
-            )
-        if tasks:
-            await asyncio.wait(tasks, timeout=_TASKS_END_S)
-        if started.end_if_finished():
-            kill_programs(started.programs)
-        elif self.permit.watches_abandoned_runs:
+        if not started.end_if_finished() and self.permit.watches_abandoned_runs:
             self._abandoned = RunAbandoned(started, culprits, error)
         return error
 
@@ -254,7 +236,8 @@ class AsyncHandlerRunner(HandlerRunnerBase[AsyncConnection]):
             self._timeout_handle = None
             if (scope := self._scope) is not None:
                 scope.started = scope.started or StartedWork()
-                scope.started.note_timeout(scope)
+                scope.started.handler_task = self._task
+                scope.started.note_timeout()
             self._timeout.reschedule(0)
 
     @contextmanager

@@ -67,7 +67,7 @@ class HandlerScope:
     outside_writes: OutsideWrites | None = None
     """Set when the handler first uses a SQLAlchemy session or connection other than the worker's."""
     started: StartedWork | None = None
-    """Set when a coroutine handler first starts a program or uses an executor, or else at its timeout."""
+    """Set when a coroutine handler first starts something that can outlast it, or else at its timeout."""
     _replied = False
 
     def __init__(self, runner: HandlerRunnerProtocol, attached: AttachedConnection, delivery: Delivery) -> None:

@@ -23,6 +23,7 @@ from bothends.base.codecs.call_outputs import CallOutputs, decode_outputs, encod
 from bothends.base.codecs.stored_values import decode_stored, encode_call_result, stored_type, with_mark
 from bothends.base.contexts import RUNNING
 from bothends.base.events import NotDone
+from bothends.base.started_work import find_owner
 from bothends.core.consuming import OutcomeUnknown, is_not_sent
 from bothends.core.effect_states import OutsideCallNextAction, OutsideCallStatus, next_move, pause_s
 from bothends.core.error_texts import describe_error
@@ -179,12 +180,16 @@ class OnceCallExecutor:
         open_call = self.calls.open.setdefault(name, OpenCall(name, attempt.key, policy=attempt.policy))
         self.running_names.add(name)
         self.running_calls.add(attempt.effect)
+        if (owner := find_owner() if is_concurrent else None) is not None:
+            owner.add_call(attempt.effect)
         try:
             with self.calling(attempt.effect):
                 encoded: bytes = yield from self._call_and_store_outcome(attempt, call, run, open_call)
         finally:
             self.running_names.discard(name)
             self.running_calls.discard(attempt.effect)
+            if owner is not None:
+                owner.note_finished(attempt.effect)
             if (started := getattr(RUNNING.get(), "started", None)) is not None:
                 started.resume_cancellation(attempt.outputs)
         return _decode_result(attempt.result_type, encoded, name)
