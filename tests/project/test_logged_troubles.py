@@ -118,8 +118,8 @@ WARNINGS = {
     "handlers_wait_for_lock",
     "manifest_unreadable",
     "not_purged",
+    "not_stored_with_call",
     "retry_mode_ignored",
-    "stored_event_replaced",
     "workers_not_watched",
 }
 """Lasting warnings that keep no message waiting. ``health`` shows each under its own name, and stays green."""

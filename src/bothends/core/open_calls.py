@@ -11,7 +11,6 @@ Only a result, ``NOT_DONE`` or an operator closes a call. Otherwise the message 
 import shlex
 from collections.abc import Container
 from dataclasses import dataclass, field
-from typing import Any
 
 from bothends.core.consuming import OutcomeUnknown
 from bothends.core.effect_states import IfUnknown
@@ -80,8 +79,6 @@ class MessageCalls:
     open: dict[str, OpenCall] = field(default_factory=dict)
     taken_ordinals: set[int] = field(default_factory=set)
     """The numbers from which the ids of events that are stored with the calls' results were derived."""
-    concurrent_events: list[Any] = field(default_factory=list)
-    """Those of the stored events that other threads have emitted during the calls, as ``ConcurrentEvent`` objects."""
 
     def note_going_on(self, running: Container[str] = ()) -> None:
         """Notes that the handler goes on. If it fails from now on, it does not fail in a call that has already ended."""

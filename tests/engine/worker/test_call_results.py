@@ -91,8 +91,8 @@ def test_an_event_of_the_handlers_own_thread_is_not_doubled_by_a_call_that_ran_m
     shop.deliver()
     shop.retry()
     assert [key for key, _ in published(desk)] == ["side 2"]
-    assert sum("stored_event_replaced" in line for line in caplog.messages) == differs
-    assert desk.config.replaced_events.is_due(0) == differs
+    assert sum("not_stored_with_call" in line for line in caplog.messages) == differs
+    assert desk.config.missing_events.is_due(0) == differs
 
 
 @pytest.mark.parametrize("starter", ["thread", "thread of a thread", "new pool", "running pool", "callback", "ThreadPool"])
@@ -130,13 +130,13 @@ def test_equal_events_inside_and_after_a_call_stay_two_on_any_thread(desk, start
     shop.deliver()
     shop.retry()
     assert [key for key, _ in published(desk)] == ["same", "same"]
-    assert not any("stored_event_replaced" in line for line in caplog.messages)
+    assert not any("not_stored_with_call" in line for line in caplog.messages)
 
 
 @contextmanager
-def job_queue():
+def job_queue(kind=queue.Queue):
     """Yields a function that runs a job on a thread which was started before, and waits for it."""
-    jobs = queue.Queue()
+    jobs = kind()
 
     def serve():
         for job in iter(jobs.get, None):
@@ -177,7 +177,7 @@ def test_an_event_that_the_function_has_handed_over_is_added_again(desk, way, be
     shop.retry(2)
     assert [key for key, _ in published(desk)] == ["same", "same", "other", "after"]
     assert [id for _, id in published(desk)][1:3] == ids
-    assert not desk.config.replaced_events.is_due(0)
+    assert not desk.config.missing_events.is_due(0)
 
 
 def test_an_event_that_the_function_has_put_on_an_asyncio_queue_is_added_again(desk):
@@ -211,107 +211,46 @@ def test_an_event_that_the_function_has_put_on_an_asyncio_queue_is_added_again(d
     assert [key for key, _ in published(desk)] == ["inside"]
 
 
-@pytest.mark.parametrize("retry_emits", ["before the call", "after the call", "in the transaction", "after a write"])
-def test_of_two_events_during_a_call_only_the_one_that_the_retry_lacks_is_added(desk, retry_emits):
+@pytest.mark.parametrize("kind", [queue.Queue, queue.PriorityQueue])
+def test_a_queues_thread_works_for_whoever_has_put_the_job(desk, kind):
     def handler(_, ctx):
-        with job_queue() as hand_over:
-
-            def emit_at(*moments):
-                if ctx.attempt == 2 and retry_emits in moments:
-                    hand_over(lambda: ctx.emit(Booked("for the handler")))
+        with job_queue(kind) as hand_over:
 
             def buy(key):
-                hand_over(lambda: [ctx.emit(Booked(name)) for name in ("for the function", "for the handler")])
+                hand_over(lambda: ctx.emit(Booked(f"inside {ctx.attempt}")))
+                if ctx.attempt == 1 and key == "second":
+                    raise NotSent("the second call fails after its event")
                 return "label"
 
-            emit_at("before the call")
-            ctx.once("label", buy, result=str)
-            emit_at("after the call")
-            connection = ctx.begin()
-            emit_at("in the transaction")
-            connection.execute("savepoint writes_the_events")
-            emit_at("after a write")
+            ctx.once("first", buy, result=str, key="first")
+            hand_over(lambda: ctx.emit(Booked(f"between {ctx.attempt}")))
+            ctx.once("second", buy, result=str, key="second")
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=False)
+    shop.deliver()
+    shop.retry()
+    assert [key for key, _ in published(desk)] == ["inside 1", "between 2", "inside 2"]
+    assert not desk.config.missing_events.is_due(0)
+
+
+@pytest.mark.parametrize("retry_emits", [None, "in stock", "sold out"])
+def test_an_unrelated_threads_event_is_never_added_but_reported_if_the_retry_lacks_it(desk, retry_emits):
+    def handler(_, ctx):
+        name = "in stock" if ctx.attempt == 1 else retry_emits
+        ctx.emit(Booked("in stock"))
+        with ThreadPoolExecutor(1) as pool:
+            began = threading.Event()
+            emitting = pool.submit(lambda: began.wait(HANG_S) and name and ctx.emit(Booked(name)))
+            ctx.once("label", lambda key: began.set() or emitting.result(), result=str)
+            began.set()
         if ctx.attempt == 1:
             raise Transient("a later step fails")
 
     shop = Shop(desk.declare(handler, effects=True), is_async=False)
     shop.deliver()
     shop.retry()
-    assert sorted(key for key, _ in published(desk)) == ["for the function", "for the handler"]
-    assert not desk.config.replaced_events.is_due(0)
-
-
-@pytest.mark.parametrize("retry_emits", ["before the call", "after the call"])
-def test_a_retry_that_emits_a_stored_event_again_keeps_all_ids(desk, retry_emits):
-    ids = []
-
-    def handler(_, ctx):
-        with job_queue() as hand_over:
-
-            def emit_if(condition):
-                if condition:
-                    hand_over(lambda: ids.append(ctx.emit(Booked("side"))))
-                return "done"
-
-            emit_if(ctx.attempt == 3 and retry_emits == "before the call")
-            ctx.once("label", lambda key: emit_if(True), result=str)
-            if ctx.attempt > 1:  # the event is now stored with two calls
-                ctx.once("mail", lambda key: emit_if(True), result=str)
-            emit_if(ctx.attempt == 3 and retry_emits == "after the call")
-        ids.append(ctx.emit(Booked("after")))
-        if ctx.attempt < 3:
-            raise Transient("a later step fails")
-
-    shop = Shop(desk.declare(handler, effects=True, retry=Retry(attempts=3)), is_async=False)
-    shop.deliver()
-    shop.retry(2)
-    assert ids == ids[:2] * 3
-    assert published(desk) == [("side", ids[0]), ("after", ids[1])]
-    assert not desk.config.replaced_events.is_due(0)
-
-
-def test_an_event_is_not_doubled_if_the_retry_emits_it_on_the_thread_that_made_the_call(desk):
-    def handler(_, ctx):
-        with job_queue() as first, job_queue() as second:
-            emit = partial(ctx.emit, Booked("side"))
-            first(lambda: ctx.once("label", lambda key: second(emit) or "label", result=str))
-            if ctx.attempt == 1:
-                raise Transient("a later step fails")
-            first(emit)  # a pool reuses this thread, which is now free sooner
-
-    shop = Shop(desk.declare(handler, effects=True), is_async=False)
-    shop.deliver()
-    shop.retry()
-    assert [key for key, _ in published(desk)] == ["side"]
-
-
-def test_an_event_is_not_doubled_if_the_retry_omits_an_earlier_one(desk):
-    def handler(_, ctx):
-        with job_queue() as hand_over:
-            hand_over(lambda: ctx.emit(Booked("earlier" if ctx.attempt == 1 else "side")))
-            ctx.once("label", lambda key: hand_over(lambda: ctx.emit(Booked("side"))) or "label", result=str)
-        if ctx.attempt == 1:
-            raise Transient("a later step fails")
-
-    shop = Shop(desk.declare(handler, effects=True), is_async=False)
-    shop.deliver()
-    shop.retry()
-    assert [key for key, _ in published(desk)] == ["side"]
-
-
-def test_a_replaced_event_is_reported_if_only_its_delay_differs(desk):
-    def handler(_, ctx):
-        with job_queue() as hand_over:
-            add = partial(ctx.emit, Booked("same"), delay=timedelta(days=1))
-            ctx.once("label", lambda key: hand_over(add) or "label", result=str)
-            hand_over(lambda: ctx.emit(Booked("same")))
-        if ctx.attempt == 1:
-            raise Transient("a later step fails")
-
-    shop = Shop(desk.declare(handler, effects=True), is_async=False)
-    shop.deliver()
-    shop.retry()
-    assert desk.config.replaced_events.is_due(0)
+    assert [key for key, _ in published(desk)] == ["in stock", *filter(None, [retry_emits])]
+    assert desk.config.missing_events.is_due(0) == (retry_emits != "in stock")
 
 
 def test_a_call_works_while_a_test_has_replaced_the_thread_class(desk):

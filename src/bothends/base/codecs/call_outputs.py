@@ -9,17 +9,13 @@ import msgspec
 from bothends.base.codecs.outbox_rows import OutboxRow
 
 
-class ConcurrentEvent(msgspec.Struct, omit_defaults=True):
-    """An event that another thread or asyncio task has emitted during a call, perhaps for the call's function."""
+class UnstoredEvent(msgspec.Struct):
+    """Identifies an event that an unrelated thread or asyncio task has emitted during a call."""
 
-    ordinal: int
-    row: OutboxRow
+    type: str
+    digest: str
     count: int
-    """How many such events of this type the run had with this one."""
-    equal_count: int = 1
-    """How many of them were equal to this one."""
-    postponed_writes: list[bytes] = []
-    """What must be written with the event, such as the result row of a Django task."""
+    """How many equal events the run had with this one."""
 
 
 class CallOutputs(msgspec.Struct, omit_defaults=True):
@@ -27,7 +23,7 @@ class CallOutputs(msgspec.Struct, omit_defaults=True):
 
     events: list[tuple[int, OutboxRow]] = []
     """Each event with its position among the run's events, from which its id was derived."""
-    concurrent_events: list[ConcurrentEvent] = []
+    unstored_events: list[UnstoredEvent] = []
     reply: OutboxRow | None = None
     postponed_writes: list[bytes] = []
     """What the consumer's ORM adapter writes once the transaction has begun, in its own encoding."""

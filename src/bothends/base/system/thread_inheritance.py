@@ -5,25 +5,20 @@ no hook for this either, so the standard library's methods that start such work 
 wrappers change nothing for code in which the variable is empty, and they pass on no other variable.
 """
 
-import asyncio
 import sys
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import ContextVar
 from functools import partial, wraps
-from threading import Thread, current_thread
+from threading import Thread
 from types import MethodType
 from typing import Any
+
+from bothends.base.system.served_calls import find_thread_or_task, follow_queues, replace_served
 
 _INHERITED: ContextVar[tuple[object, ...]] = ContextVar("bothends_inherited", default=())
 _MARK = "_bothends_passes_inherited"
 _THREAD_POOL_METHODS = ("apply_async", "map", "map_async", "starmap", "starmap_async", "imap", "imap_unordered")
-
-
-def find_thread_or_task() -> object:
-    """Returns the asyncio task that is running, or else the thread."""
-    loop = asyncio._get_running_loop()
-    return (loop and asyncio.current_task(loop)) or current_thread()
 
 
 def get_inherited() -> tuple[object, ...]:
@@ -40,6 +35,7 @@ def set_inherited(values: tuple[object, ...]) -> None:
             wrapper = wraps(original)(_wrap_start(original) if owner is Thread else _wrap_submit(original))
             setattr(wrapper, _MARK, True)
             setattr(owner, name, wrapper)
+            follow_queues(get_inherited)
     _INHERITED.set(values)
 
 
@@ -70,7 +66,9 @@ def _wrap_submit(original: Callable[..., Any]) -> Callable[..., Any]:
 
 def _call_with(values: tuple[object, ...], function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
     token = _INHERITED.set(values)
+    served = replace_served(runner := find_thread_or_task(), values)  # the function may run in another context
     try:
         return function(*arguments, **options)
     finally:
+        replace_served(runner, served)
         _INHERITED.reset(token)

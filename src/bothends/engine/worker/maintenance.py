@@ -310,7 +310,7 @@ class ConsumerMaintenance:
         if (waits := shared.host.connection_waits).is_due(shared.group, now):
             lock_wait = self._execute_without_transaction(waits.find_lock_wait())
             self._execute_in_transaction(waits.report(lock_wait, config.consumer.service.name, process_name(), now))
-        for warning in (config.outside_commits, config.replaced_events):
+        for warning in (config.outside_commits, config.missing_events):
             if warning.has_occurred and warning.is_due(now):
                 self._execute_in_transaction(warning.report(config.store.admin, shared.group, now))
         if shared.deadlocks.is_frequent():

@@ -9,11 +9,11 @@ from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from typing import Any
 
-from bothends.base.codecs.call_outputs import CallOutputs, ConcurrentEvent
+from bothends.base.codecs.call_outputs import CallOutputs
 from bothends.base.codecs.outbox_rows import OutboxRow
-from bothends.base.concurrent_events import ConcurrentEvents
 from bothends.base.contexts import RUNNING
-from bothends.base.system.thread_inheritance import find_thread_or_task, get_inherited, set_inherited
+from bothends.base.system.served_calls import find_thread_or_task, get_served, replace_served
+from bothends.base.system.thread_inheritance import get_inherited, set_inherited
 from bothends.core.consuming import OutcomeUnknown
 from bothends.core.error_texts import describe_error
 from bothends.core.open_calls import MessageCalls
@@ -21,9 +21,10 @@ from bothends.engine.handling.running.handler_scope import HandlerRunnerProtocol
 from bothends.engine.handling.running.once import OnceCallExecutor, RunIsVoid, UserFunctionCall
 from bothends.engine.handling.running.runner_connections import AttachedConnection
 from bothends.engine.handling.running.spans import traced_once
+from bothends.engine.handling.running.unstored_events import EmittedEvents
 from bothends.engine.handling.transactions.commands import SleepCommand, Superseded
 from bothends.engine.handling.transactions.delivery import Delivery, log_fields
-from bothends.engine.handling.transactions.handler_warnings import STORED_EVENT_REPLACED
+from bothends.engine.handling.transactions.handler_warnings import NOT_STORED_WITH_CALL
 from bothends.engine.handling.transactions.key_digests import digest_keys
 from bothends.engine.handling.transactions.open_calls import NOT_REACHED
 from bothends.errors import EffectNotAllowed, StoreUnavailable
@@ -66,10 +67,9 @@ class EffectsHandlerScope(HandlerScope):
         """The outputs of this run's calls whose functions are running, by ``id``."""
         self._task: asyncio.Task[Any] | None = asyncio.current_task() if runner.is_async else None
         self._added_ordinals: set[int] = set()
-        self._handlers_thread = find_thread_or_task()
-        self._callers: dict[object, tuple[object, ...]] = {self._handlers_thread: ()}
-        """The handler's thread or task, and those that have called ``ctx.once``, each with the functions that it is in."""
-        self._concurrent = ConcurrentEvents(self._calls.concurrent_events, self._report_replaced_event)
+        self._callers = {find_thread_or_task()}
+        """The handler's thread or task, and those that have called ``ctx.once``. These run again in a retry."""
+        self.emitted = EmittedEvents()
         config = runner.config
         self._effects = OnceCallExecutor(
             config.store.effects,
@@ -121,21 +121,33 @@ class EffectsHandlerScope(HandlerScope):
     # What the function of a ``ctx.once`` call adds to the transaction is stored with the call's result.
 
     def _find_enclosing_calls(self) -> list[CallOutputs]:
-        """Returns the outputs of the running calls whose functions the caller is in, or has been started by."""
-        # A context that was copied before the call has inherited nothing, even where the function itself runs it.
-        values = get_inherited() or self._callers.get(find_thread_or_task(), ())
-        return [outputs for value in values if (outputs := self._running_outputs.get(id(value))) is not None]
+        """Returns the outputs of the running calls whose functions the caller is in, or is working for."""
+        if not self._running_outputs:
+            return []
+        ids = dict.fromkeys(map(id, (*get_inherited(), *get_served(find_thread_or_task()))))
+        return [outputs for one in ids if (outputs := self._running_outputs.get(one)) is not None]
 
     def emit(self, event: object, arguments: dict[str, Any]) -> str:
         self._require_handler_running("emit()")
-        if find_thread_or_task() is not self._handlers_thread and not self._find_enclosing_calls():
-            return self._emit_concurrently(event, arguments)
         ordinal, row = self._make_numbered_row(event, arguments)
         self._add_event(ordinal, row)
+        if self._running_outputs and find_thread_or_task() not in self._callers and not self._find_enclosing_calls():
+            unstored = self.emitted.describe(row)
+            for outputs in list(self._running_outputs.values()):
+                outputs.unstored_events.append(unstored)
         return row.id
+
+    def report_missing_events(self) -> None:
+        """Warns if the handler has returned without an event that a function may have caused in an earlier run."""
+        config, warning = self.runner.config, NOT_STORED_WITH_CALL
+        for type in self.emitted.find_missing_types():
+            config.missing_events.note(type)
+            fields = log_fields(config.consumer.name, [self._delivery])
+            _log.warning("not_stored_with_call", **fields, missing=type, effect=warning.what, do=warning.fix)
 
     def _add_event(self, ordinal: int, row: OutboxRow) -> None:
         self._buffer_outbox_row(row)
+        self.emitted.rows.append(row)
         for outputs in self._find_enclosing_calls():
             outputs.events.append((ordinal, row))
 
@@ -144,13 +156,11 @@ class EffectsHandlerScope(HandlerScope):
         buffered = self._attached.guard.emitted if self.begun else self.rows_added
         buffered[:] = [other for other in buffered if not isinstance(other, BufferedReply)]
         super()._buffer_reply(row)
-        for outputs in list(self._running_outputs.values()) if self._is_unattributed() else self._find_enclosing_calls():
+        for outputs in self._find_enclosing_calls():
             outputs.reply = row
 
     def postpone_write(self, write: bytes) -> None:
         self.postponed_writes.append(write)
-        if self._is_unattributed():
-            self._concurrent.note_write(write)
         for outputs in self._find_enclosing_calls():
             outputs.postponed_writes.append(write)
 
@@ -160,56 +170,13 @@ class EffectsHandlerScope(HandlerScope):
             if ordinal not in self._added_ordinals:
                 self._added_ordinals.add(ordinal)
                 self._add_event(ordinal, row)
-        if stored.concurrent_events:
-            self._restore_concurrent_events(stored.concurrent_events)
+        self.emitted.expected += stored.unstored_events
+        for outputs in self._find_enclosing_calls():
+            outputs.unstored_events += stored.unstored_events
         if stored.reply is not None and not self._replied:
             self._buffer_reply(stored.reply)
         for write in stored.postponed_writes:
             self.postpone_write(write)
-
-    def _is_unattributed(self) -> bool:
-        """Returns whether the caller is a thread or task that may be working either for the handler or for a function."""
-        return find_thread_or_task() not in self._callers and not self._find_enclosing_calls()
-
-    def _emit_concurrently(self, event: object, arguments: dict[str, Any]) -> str:
-        """Adds the event of a thread or task beside the handler. One that has made a call works for the handler, so its event
-        is not stored. It may still replace a stored event, since a pool can give a job to another thread in each run."""
-        with self._concurrent.lock:
-            make_row = partial(self._make_row, self._delivery, event=event, arguments=arguments)
-            replaced = self._concurrent.take_replaced(make_row(self._next_ordinal)) if self._concurrent.may_replace else None
-            # A new ordinal for a replacement would change the ids of all later events.
-            ordinal, row = (
-                (replaced.ordinal, make_row(replaced.ordinal)) if replaced else self._make_numbered_row(event, arguments)
-            )
-            emitted = self._concurrent.note_emitted(ordinal, row)
-            for outputs in list(self._running_outputs.values()) if self._is_unattributed() else ():
-                outputs.concurrent_events.append(emitted)
-            if (restored := self._concurrent.restored.get(ordinal)) is None:
-                self._buffer_outbox_row(row)
-                return row.id
-            buffered = self._attached.guard.emitted if self.begun else self.rows_added
-            if restored.row in buffered:  # else it has been written already
-                buffered[buffered.index(restored.row)] = row
-            for write in restored.postponed_writes:
-                self.postponed_writes.remove(write)
-            return row.id
-
-    def _restore_concurrent_events(self, stored: list[ConcurrentEvent]) -> None:
-        with self._concurrent.lock:
-            for event in self._concurrent.restore(stored):
-                self._taken_ordinals.setdefault(event.ordinal, event.row)
-                self._buffer_outbox_row(event.row)
-                self.postponed_writes += event.postponed_writes
-            for outputs in self._find_enclosing_calls():
-                outputs.concurrent_events += stored
-
-    def _report_replaced_event(self, row: OutboxRow) -> None:
-        config = self.runner.config
-        config.replaced_events.note(row.type)
-        fields = log_fields(config.consumer.name, [self._delivery])
-        _log.warning(
-            "stored_event_replaced", **fields, emitted=row.type, effect=STORED_EVENT_REPLACED.what, do=STORED_EVENT_REPLACED.fix
-        )
 
     def _call_function(self, wanted: UserFunctionCall) -> Calls[Any]:
         """Calls the function of a ``ctx.once`` call, or its lookup function."""
@@ -217,14 +184,14 @@ class EffectsHandlerScope(HandlerScope):
         ASKING.set(None)
         set_inherited((*outer, wanted.outputs))
         self._running_outputs[id(wanted.outputs)] = wanted.outputs
-        around = self._callers.get(caller := find_thread_or_task(), ())
-        self._callers[caller] = (*(outer or around), wanted.outputs)
+        self._callers.add(runner := find_thread_or_task())
+        served = replace_served(runner, (*get_served(runner), wanted.outputs))
         try:
             return (yield wanted.call)
         finally:
             ASKING.set(asking)
             set_inherited(outer)
-            self._callers[caller] = around
+            replace_served(runner, served)
             del self._running_outputs[id(wanted.outputs)]
 
     # The transaction and the calls
@@ -272,7 +239,6 @@ class EffectsHandlerScope(HandlerScope):
         return self.runner.ask(steps if spans is None else traced_once(spans, name, self._delivery, steps), self)
 
     def _call_once(self, name: str, call: Any, **options: Any) -> Any:
-        self._callers.setdefault(find_thread_or_task(), ())
         try:
             refusal = partial(self._find_reason_to_refuse_call, name)
             options |= {"add_again": self._add_stored_outputs, "is_concurrent": self._is_beside_handler()}

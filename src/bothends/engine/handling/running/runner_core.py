@@ -204,6 +204,8 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
             result = HandlerResult(
                 scope.failed or error, [], DriverTransactionState.ENDED, begun=False, stopped=scope.failed is not None
             )
+        if result.error is None and scope.emitted.expected:
+            scope.report_missing_events()
         # Events that were emitted without a transaction are written in the one that the worker begins next.
         if not scope.begun:
             result.rows_added = scope.rows_added

@@ -13,11 +13,10 @@ OUTSIDE_COMMIT = HealthProblem(
     "write in the worker's transaction, or to another database with ctx.once; rows that should survive a failed attempt, such "
     "as audit rows, need no change",
 )
-STORED_EVENT_REPLACED = HealthProblem(
-    "stored_event_replaced",
-    "a handler's thread or asyncio task emitted an event during a ctx.once call, and a retry has published another event of "
-    "that type in its place",
-    "if these were different events, add the missing one; to avoid this, emit in the call's function or in the handler itself",
+NOT_STORED_WITH_CALL = HealthProblem(
+    "not_stored_with_call",
+    "a retry has not emitted an event that another thread or asyncio task had emitted during a ctx.once call",
+    "if that thread worked for the call's function, add the missing event, and let the handler emit such events after ctx.once",
 )
 _SUBJECTS_MAX = 5
 _LASTS_S = 86_400.0

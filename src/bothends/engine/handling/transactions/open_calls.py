@@ -34,11 +34,9 @@ def read_calls(config: ConsumerRuntime, delivery: Delivery) -> Steps[MessageCall
 
 def _summarize(rows: Sequence[RecordedCall]) -> MessageCalls:
     outputs = [decode_outputs(row.outputs) for row in rows]
-    concurrent_events = [event for stored in outputs for event in stored.concurrent_events]
     calls = MessageCalls(
         {row.name: OpenCall(row.name, row.key, row.error) for row in rows if row.is_open},
-        {ordinal for stored in outputs for ordinal, _ in stored.events} | {event.ordinal for event in concurrent_events},
-        concurrent_events,
+        {ordinal for stored in outputs for ordinal, _ in stored.events},
     )
     # A completed call's function never runs again, so what it has decided about its own calls stands.
     for name in calls.open.keys() & {name for stored in outputs for name in stored.caught_calls}:
