@@ -134,9 +134,9 @@ def test_equal_events_inside_and_after_a_call_stay_two_on_any_thread(desk, start
 
 
 @contextmanager
-def job_queue(kind=queue.Queue):
+def job_queue():
     """Yields a function that runs a job on a thread which was started before, and waits for it."""
-    jobs = kind()
+    jobs = queue.Queue()
 
     def serve():
         for job in iter(jobs.get, None):
@@ -155,14 +155,19 @@ def job_queue(kind=queue.Queue):
 
 
 @pytest.mark.parametrize("begins", [False, True])
-@pytest.mark.parametrize("way", ["queue", "copied context", "copied context in a pool"])
+@pytest.mark.parametrize("way", ["copied context", "copied context in a pool"])
 def test_an_event_that_the_function_has_handed_over_is_added_again(desk, way, begins):
     ids = []
 
     def handler(_, ctx):
-        with job_queue() as hand_over, ThreadPoolExecutor(1) as pool:
-            copied = copy_context()
-            run = {"queue": hand_over, "copied context": copied.run}.get(way, lambda job: pool.submit(copied.run, job).result())
+        with ThreadPoolExecutor(1) as pool:
+            copied, jobs = copy_context(), queue.Queue()
+
+            def run(job):
+                jobs.put(job)
+                job = jobs.get()  # using a queue does not end the work for the call
+                return copied.run(job) if way == "copied context" else pool.submit(copied.run, job).result()
+
             run(lambda: ctx.emit(Booked("same")))
             for name in ("same", "other"):
                 ctx.once(name, lambda key, name=name: run(lambda: ids.append(ctx.emit(Booked(name)))) or "done", result=str)
@@ -180,7 +185,7 @@ def test_an_event_that_the_function_has_handed_over_is_added_again(desk, way, be
     assert not desk.config.missing_events.is_due(0)
 
 
-def test_an_event_that_the_function_has_put_on_an_asyncio_queue_is_added_again(desk):
+def test_an_event_that_the_function_has_put_on_an_asyncio_queue_is_reported(desk):
     async def handler(_, ctx):
         jobs = asyncio.Queue()
 
@@ -208,29 +213,50 @@ def test_an_event_that_the_function_has_put_on_an_asyncio_queue_is_added_again(d
     shop = Shop(desk.declare(handler, effects=True), is_async=True)
     shop.deliver()
     shop.retry()
-    assert [key for key, _ in published(desk)] == ["inside"]
+    assert (published(desk), desk.config.missing_events.is_due(0)) == ([], True)
 
 
 @pytest.mark.parametrize("kind", [queue.Queue, queue.PriorityQueue])
-def test_a_queues_thread_works_for_whoever_has_put_the_job(desk, kind):
+def test_an_event_is_not_doubled_if_its_thread_shares_a_pool_of_clients_with_the_function(desk, kind):
     def handler(_, ctx):
-        with job_queue(kind) as hand_over:
+        clients = kind()
 
-            def buy(key):
-                hand_over(lambda: ctx.emit(Booked(f"inside {ctx.attempt}")))
-                if ctx.attempt == 1 and key == "second":
-                    raise NotSent("the second call fails after its event")
-                return "label"
+        def use_client():
+            clients.get(timeout=HANG_S)
+            ctx.emit(Booked("side"))
 
-            ctx.once("first", buy, result=str, key="first")
-            hand_over(lambda: ctx.emit(Booked(f"between {ctx.attempt}")))
-            ctx.once("second", buy, result=str, key="second")
+        with ThreadPoolExecutor(1) as pool:
+            side = pool.submit(use_client)
+            ctx.once("label", lambda key: clients.put("client") or side.result() or "label", result=str)
+            clients.put("client")
+        if ctx.attempt == 1:
+            raise Transient("a later step fails")
 
     shop = Shop(desk.declare(handler, effects=True), is_async=False)
     shop.deliver()
     shop.retry()
-    assert [key for key, _ in published(desk)] == ["inside 1", "between 2", "inside 2"]
+    assert [key for key, _ in published(desk)] == ["side"]
     assert not desk.config.missing_events.is_due(0)
+
+
+@pytest.mark.parametrize("emitter", ["handler", "function"])
+def test_a_missing_event_is_reported_although_an_equal_one_follows(desk, emitter):
+    def handler(_, ctx):
+        emit = partial(ctx.emit, Booked("same"))
+        with job_queue() as hand_over:
+            ctx.once("label", lambda key: hand_over(emit) or "label", result=str)
+        if emitter == "handler":
+            emit()
+        else:
+            ctx.once("mail", lambda key: emit(), result=str)
+        if ctx.attempt == 1:
+            raise Transient("a later step fails")
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=False)
+    shop.deliver()
+    shop.retry()
+    assert [key for key, _ in published(desk)] == ["same"]
+    assert desk.config.missing_events.is_due(0)
 
 
 @pytest.mark.parametrize("retry_emits", [None, "in stock", "sold out"])

@@ -14,7 +14,7 @@ from threading import Thread
 from types import MethodType
 from typing import Any
 
-from bothends.base.system.served_calls import find_thread_or_task, follow_queues, replace_served
+from bothends.base.system.served_calls import find_thread_or_task, replace_served
 
 _INHERITED: ContextVar[tuple[object, ...]] = ContextVar("bothends_inherited", default=())
 _MARK = "_bothends_passes_inherited"
@@ -35,7 +35,6 @@ def set_inherited(values: tuple[object, ...]) -> None:
             wrapper = wraps(original)(_wrap_start(original) if owner is Thread else _wrap_submit(original))
             setattr(wrapper, _MARK, True)
             setattr(owner, name, wrapper)
-            follow_queues(get_inherited)
     _INHERITED.set(values)
 
 

@@ -67,7 +67,8 @@ class EffectsHandlerScope(HandlerScope):
         """The outputs of this run's calls whose functions are running, by ``id``."""
         self._task: asyncio.Task[Any] | None = asyncio.current_task() if runner.is_async else None
         self._added_ordinals: set[int] = set()
-        self._callers = {find_thread_or_task()}
+        self._handlers_thread = find_thread_or_task()
+        self._callers = {self._handlers_thread}
         """The handler's thread or task, and those that have called ``ctx.once``. These run again in a retry."""
         self.emitted = EmittedEvents()
         config = runner.config
@@ -131,10 +132,12 @@ class EffectsHandlerScope(HandlerScope):
         self._require_handler_running("emit()")
         ordinal, row = self._make_numbered_row(event, arguments)
         self._add_event(ordinal, row)
-        if self._running_outputs and find_thread_or_task() not in self._callers and not self._find_enclosing_calls():
-            unstored = self.emitted.describe(row)
-            for outputs in list(self._running_outputs.values()):
-                outputs.unstored_events.append(unstored)
+        if (runner := find_thread_or_task()) is not self._handlers_thread and not self._find_enclosing_calls():
+            self.emitted.rows.append(row)
+            if self._running_outputs and runner not in self._callers:
+                unstored = self.emitted.describe(row)
+                for outputs in list(self._running_outputs.values()):
+                    outputs.unstored_events.append(unstored)
         return row.id
 
     def report_missing_events(self) -> None:
@@ -147,7 +150,6 @@ class EffectsHandlerScope(HandlerScope):
 
     def _add_event(self, ordinal: int, row: OutboxRow) -> None:
         self._buffer_outbox_row(row)
-        self.emitted.rows.append(row)
         for outputs in self._find_enclosing_calls():
             outputs.events.append((ordinal, row))
 
