@@ -312,6 +312,20 @@ def test_a_thread_that_outlives_its_call_does_not_count_as_inside_it(desk):
     Shop(desk.declare(handler, effects=True), is_async=False).deliver()
     assert [key for key, _ in published(desk)] == ["late"]
     assert [decode_outputs(outputs).events for (outputs,) in desk.rows("outputs", "effects")] == [[], []]
+    assert desk.config.missing_events.is_due(0)
+
+
+def test_a_reply_that_the_function_has_handed_over_is_reported(desk):
+    def script(ctx):
+        with ThreadPoolExecutor(1) as pool:
+            began = threading.Event()
+            replying = pool.submit(lambda: began.wait(HANG_S) and ctx.reply(Booked("paid")))
+            yield ctx.once("charge", lambda key: began.set() or replying.result() or "done", result=str)
+
+    shop = Shop(desk, is_async=False)
+    shop.declare(script, as_command=True)
+    shop.deliver()
+    assert (shop.ending(), desk.config.missing_events.is_due(0)) == (([], []), True)
 
 
 def test_equal_events_of_two_successive_calls_stay_two(desk):

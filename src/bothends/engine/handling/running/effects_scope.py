@@ -65,6 +65,7 @@ class EffectsHandlerScope(HandlerScope):
         self._taken_ordinals.update(dict.fromkeys(self._calls.taken_ordinals))
         self._running_outputs: dict[int, CallOutputs] = {}
         """The outputs of this run's calls whose functions are running, by ``id``."""
+        self._ended_outputs: dict[int, CallOutputs] = {}
         self._task: asyncio.Task[Any] | None = asyncio.current_task() if runner.is_async else None
         self._added_ordinals: set[int] = set()
         self._handlers_thread = find_thread_or_task()
@@ -132,9 +133,10 @@ class EffectsHandlerScope(HandlerScope):
         self._require_handler_running("emit()")
         ordinal, row = self._make_numbered_row(event, arguments)
         self._add_event(ordinal, row)
-        if (runner := find_thread_or_task()) is not self._handlers_thread and not self._find_enclosing_calls():
+        if find_thread_or_task() is not self._handlers_thread and not self._find_enclosing_calls():
             self.emitted.rows.append(row)
-            if self._running_outputs and runner not in self._callers:
+            self._warn_if_call_has_ended(row.type)
+            if self._may_serve_call():
                 unstored = self.emitted.describe(row)
                 for outputs in list(self._running_outputs.values()):
                     outputs.unstored_events.append(unstored)
@@ -142,16 +144,34 @@ class EffectsHandlerScope(HandlerScope):
 
     def report_missing_events(self) -> None:
         """Warns if the handler has returned without an event that a function may have caused in an earlier run."""
-        config, warning = self.runner.config, NOT_STORED_WITH_CALL
         for type in self.emitted.find_missing_types():
-            config.missing_events.note(type)
-            fields = log_fields(config.consumer.name, [self._delivery])
-            _log.warning("not_stored_with_call", **fields, missing=type, effect=warning.what, do=warning.fix)
+            self._warn_not_stored(type)
+
+    def _may_serve_call(self) -> bool:
+        """Returns whether the caller may be working for a running call, although its function has not started the caller."""
+        return bool(self._running_outputs) and find_thread_or_task() not in self._callers and not self._find_enclosing_calls()
+
+    def _warn_if_call_has_ended(self, type: str) -> None:
+        """Warns if the caller was started by a function that has returned, so that a retry will not start it again."""
+        if any(id(value) in self._ended_outputs for value in get_inherited()) and not self._find_enclosing_calls():
+            self._warn_not_stored(type)
+
+    def _warn_not_stored(self, type: str) -> None:
+        config, warning = self.runner.config, NOT_STORED_WITH_CALL
+        config.missing_events.note(type)
+        fields = log_fields(config.consumer.name, [self._delivery])
+        _log.warning("not_stored_with_call", **fields, missing=type, effect=warning.what, do=warning.fix)
 
     def _add_event(self, ordinal: int, row: OutboxRow) -> None:
         self._buffer_outbox_row(row)
         for outputs in self._find_enclosing_calls():
             outputs.events.append((ordinal, row))
+
+    def reply(self, answer: object) -> None:
+        super().reply(answer)
+        self._warn_if_call_has_ended("a reply")
+        if self._may_serve_call():
+            self._warn_not_stored("a reply")
 
     def _buffer_reply(self, row: OutboxRow) -> None:
         # A reply that was stored with a call gives way to the one that this run makes itself.
@@ -194,7 +214,7 @@ class EffectsHandlerScope(HandlerScope):
             ASKING.set(asking)
             set_inherited(outer)
             replace_served(runner, served)
-            del self._running_outputs[id(wanted.outputs)]
+            self._ended_outputs[id(wanted.outputs)] = self._running_outputs.pop(id(wanted.outputs))
 
     # The transaction and the calls
 

@@ -15,8 +15,8 @@ OUTSIDE_COMMIT = HealthProblem(
 )
 NOT_STORED_WITH_CALL = HealthProblem(
     "not_stored_with_call",
-    "a retry has not emitted an event that another thread or asyncio task had emitted during a ctx.once call",
-    "if that thread worked for the call's function, add the missing event, and let the handler emit such events after ctx.once",
+    "another thread or asyncio task has emitted an event that is not stored with a ctx.once call, and that a retry lacks",
+    "if that thread works for the call's function, emit after ctx.once instead, and add the events of retried messages",
 )
 _SUBJECTS_MAX = 5
 _LASTS_S = 86_400.0
