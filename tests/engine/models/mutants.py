@@ -25,7 +25,16 @@ from bothends.stores.sqlite.relay import SqliteHeldOutboxEvents, SqliteRelayLeas
 from tests.engine.models.grounds import Ground
 from tests.explorer.mutants import MUTANTS, Mutant, altered, answers
 
-__all__ = ["OF_HANDOVERS", "OF_HISTORIES", "OF_LOANS", "OF_LOST_ANSWERS", "OF_RELAYS", "OF_RESENDS", "OF_WORKERS"]
+__all__ = [
+    "OF_HANDOVERS",
+    "OF_HISTORIES",
+    "OF_HUNG_HANDLER",
+    "OF_LOANS",
+    "OF_LOST_ANSWERS",
+    "OF_RELAYS",
+    "OF_RESENDS",
+    "OF_WORKERS",
+]
 
 
 def _never(plain: Any) -> Any:
@@ -174,7 +183,6 @@ OF_LOANS = [
 
 OF_WORKERS = [
     Mutant("a key retry does not look whether the key is still its own", SqliteInbox, "hold", answers(True)),
-    Mutant("a handler that hangs keeps its transaction", SqliteSessionTerminator, "end", answers(None)),
     Mutant(
         "messages of one key go to any slot",
         KeyOrderDispatcher,
@@ -199,4 +207,5 @@ OF_WORKERS = [
     ),
 ]
 
+OF_HUNG_HANDLER = [Mutant("a handler that hangs keeps its transaction", SqliteSessionTerminator, "end", answers(None))]
 OF_LOST_ANSWERS = _the_explorers("an unknown effect is called again unasked")

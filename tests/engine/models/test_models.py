@@ -11,7 +11,7 @@ from tests.engine.models.lending import Loans
 from tests.engine.models.relays import Relays, RelaysOnPostgresql
 from tests.engine.models.resends import Resends
 from tests.engine.models.running import settings_for
-from tests.engine.models.workers import LostAnswers, Workers
+from tests.engine.models.workers import HungHandler, LostAnswers, Workers
 
 
 def test_each_message_in_flight_has_one_thread() -> None:
@@ -46,6 +46,10 @@ def test_several_workers_keep_the_promises() -> None:
 
 def test_workers_keep_them_when_the_answers_to_their_calls_are_lost() -> None:
     run_state_machine_as_test(LostAnswers, settings=settings_for(5))
+
+
+def test_workers_beside_a_handler_that_never_returns() -> None:
+    run_state_machine_as_test(HungHandler, settings=settings_for(3, steps=10))
 
 
 def test_several_relays_keep_them_on_postgresql(postgresql_url: str) -> None:

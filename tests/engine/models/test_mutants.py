@@ -11,11 +11,11 @@ import pytest
 from hypothesis.stateful import run_state_machine_as_test
 
 from tests.engine.models.lending import Loans
-from tests.engine.models.mutants import OF_LOANS, OF_LOST_ANSWERS, OF_RELAYS, OF_RESENDS, OF_WORKERS
+from tests.engine.models.mutants import OF_HUNG_HANDLER, OF_LOANS, OF_LOST_ANSWERS, OF_RELAYS, OF_RESENDS, OF_WORKERS
 from tests.engine.models.relays import Relays
 from tests.engine.models.resends import Resends
 from tests.engine.models.running import settings_for
-from tests.engine.models.workers import LostAnswers, Workers
+from tests.engine.models.workers import HungHandler, LostAnswers, Workers
 from tests.explorer.mutants import Mutant
 
 
@@ -28,6 +28,7 @@ from tests.explorer.mutants import Mutant
             (Resends, OF_RESENDS),
             (Workers, OF_WORKERS),
             (LostAnswers, OF_LOST_ANSWERS),
+            (HungHandler, OF_HUNG_HANDLER),
             (Loans, OF_LOANS),
         )
         for mutant in some

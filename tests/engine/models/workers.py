@@ -423,3 +423,13 @@ class LostAnswers(Workers):
 def _id_of(record: Record) -> str:
     assert record.origin.topic == TOPIC
     return f"e{number_of(record.value)}"
+
+
+class HungHandler(Workers):
+    """Begins with a handler that never returns. A search of ``Workers`` nearly always ends its process in some other way."""
+
+    @initialize(seed=st.integers(0, 2**16), workers=st.integers(1, PROCESSES_MAX), after=afters)
+    def begin(self, seed: int, workers: int, after: After) -> None:
+        super().begin(seed, "hold", 1, 1, workers, "", [])
+        self.go_on(After([], 0.0, 20, 8))
+        self.a_handler_hangs("after its write", "a", math.inf, after)
