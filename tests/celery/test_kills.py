@@ -2,16 +2,18 @@
 calls."""
 
 import os
+import signal
 from collections import Counter
 
 import pytest
 from kombu import Connection
 
-from tests.waiting import until_none_left
+from tests.waiting import freeze, until_none_left
 
 CALLS = int(os.environ.get("CELERY_CALLS", "600"))
 OUTAGE_KILLS = CALLS // 250
 """For so many of the kills, which are a second apart, the broker is cut off: 20 of them with 5,000 calls."""
+PREFETCH = 8
 ONCE = """
 from bothends.celery import InboxTask
 
@@ -19,6 +21,8 @@ from bothends.celery import InboxTask
 def once(name):
     effect(name)
     time.sleep(0.005)
+    while os.path.exists("hold"):
+        time.sleep(0.005)
 """
 # Each start goes on behind the last committed number. A new caller is forked, since Django takes a second to start.
 CALLER = """
@@ -104,6 +108,27 @@ def give_back_unacknowledged(project):
         connection.default_channel.pool.disconnect()
 
 
+def freeze_when_not_fetching(project, worker, earlier, count_left):
+    """kombu first removes a message from Redis, and then records it as unacknowledged. A kill in between loses the message
+    inside Celery. So the tasks are held until the worker has fetched as many as it may. ``earlier`` collects the
+    unacknowledged messages of killed workers."""
+    (project.folder / "hold").touch()
+    with project.connect() as connection:
+        channel = connection.default_channel
+        key = f"{project.prefix}:{channel.unacked_key}"  # kombu adds no prefix to HKEYS
+
+        def is_frozen_and_full():
+            freeze(worker.pid)
+            fetched = set(channel.client.hkeys(key))
+            if len(fetched - earlier) >= PREFETCH or count_left() <= len(fetched):
+                return True
+            os.kill(worker.pid, signal.SIGCONT)
+
+        project.until(is_frozen_and_full)
+        earlier.update(channel.client.hkeys(key))
+        channel.pool.disconnect()
+
+
 @pytest.mark.parametrize("tasks", ["unchanged", "once"])
 def test_each_committed_call_takes_effect_once(project, tasks, redis_url, proxy_before):
     proxy, url = proxy_before(project.broker)
@@ -129,9 +154,13 @@ def test_each_committed_call_takes_effect_once(project, tasks, redis_url, proxy_
     if tasks == "unchanged":
         wanted.update(f"chain {number}" for number in committed if number % 50 == 1)
         wanted.update(name for n in committed if n % 50 == 2 for name in (f"member {n}", f"chord {n} 2"))
+    of_killed_workers = set()
     for share in (0.2, 0.4, 0.6) if tasks == "once" else ():
         until_none_left(lambda: max(0, int(share * len(wanted)) - len(effects(project))), wait=project.until)  # noqa: B023
+        if project.broker.startswith("redis"):
+            freeze_when_not_fetching(project, worker, of_killed_workers, lambda: len(wanted - effects(project)))
         project.kill(worker)
+        (project.folder / "hold").unlink(missing_ok=True)
         worker = project.worker()
 
     def count_missing():
