@@ -17,8 +17,8 @@ def _digest(row: OutboxRow) -> str:
 
 
 class EmittedEvents:
-    """The events that one run has emitted beside the handler's own thread or task, and outside the calls' functions. Their
-    digests are computed only when they are needed."""
+    """The events that other threads or asyncio tasks have emitted in one run, outside the calls' functions. Their digests are
+    computed only when they are needed."""
 
     def __init__(self) -> None:
         self.rows: list[OutboxRow] = []
