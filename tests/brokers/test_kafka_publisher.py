@@ -21,10 +21,10 @@ from tests.waiting import HANG_S, until
 pytestmark = pytest.mark.usefixtures("patient")
 
 
-def small_topic(kafka: KafkaBroker, name: str) -> str:
-    """A topic whose broker takes batches of at most 2,000 bytes."""
+def small_topic(kafka: KafkaBroker, name: str, bytes_max: int = 2000) -> str:
+    """A topic whose broker takes only small batches."""
     admin = AdminClient({"bootstrap.servers": kafka.url.removeprefix("kafka://"), "log_level": 0})
-    admin.create_topics([NewTopic(name, 2, 1, config={"max.message.bytes": "2000"})])[name].result(HANG_S)
+    admin.create_topics([NewTopic(name, 2, 1, config={"max.message.bytes": str(bytes_max)})])[name].result(HANG_S)
     until(lambda: kafka.topic(name).state == "ok")
     return name
 
@@ -65,10 +65,11 @@ def test_what_the_promises_rest_on() -> None:
 def test_a_rejection_leaves_no_holes(kafka: KafkaBroker, topic_prefix: str) -> None:
     """one-oversized-message: the broker's rejection of a batch says nothing of its neighbours, and what was handed over
     later for a key is never appended after a failure of an earlier one."""
-    topic = small_topic(kafka, topic_prefix + "small")
+    # All small records together must fit, or the other partition's batch could be rejected first.
+    topic = small_topic(kafka, topic_prefix + "small", 8000)
     publisher = kafka.publisher("p")
     batches = {
-        n: [Outgoing(topic, b"k%d" % (i % 4), b"x" * 5000 if (n, i) == (6, 3) else b"%d" % (n * 20 + i), []) for i in range(20)]
+        n: [Outgoing(topic, b"k%d" % (i % 4), b"x" * 9000 if (n, i) == (6, 3) else b"%d" % (n * 20 + i), []) for i in range(20)]
         for n in range(15)
     }
     failures: dict[int, dict[int, PublishError]] = {}
