@@ -30,6 +30,7 @@ __all__ = [
     "forget",
     "forgettable",
     "of_worker",
+    "repeats_after_forget",
     "set_paused",
     "unhandled_work",
     "unread_retries",
@@ -136,6 +137,24 @@ def unhandled_work(name: str, counts: Mapping[str, int | None], owed: Mapping[Fu
             "another application handles the work, or to abandon it, add --unhandled"
         )
     return None
+
+
+def repeats_after_forget(console: AdminSession, service: Service, name: str, row: StoredConsumer | None) -> str:
+    """Describes what would be repeated or missed if a consumer came back after it was forgotten. ``row`` is None for a consumer
+    group that only the broker knows."""
+    if row is None:
+        return f"if a consumer uses the group {name} again, it has no position, and the broker may have removed unread events"
+    if row.loop:
+        return f"if code still calls inbox.add with the name {name}, duplicates will take effect again"
+    returns = f"if a later release declares {name} again, as after a rollback,"
+    if not row.topics:
+        return f"{returns} it counts as a new job, and its scheduled times in between are skipped"
+    if console.has_positions(service):
+        return (
+            f"{returns} it has an empty inbox, and handles the events that its topics retain a second time; to prevent that, "
+            "declare it with a start= after the last event that it has handled"
+        )
+    return f"{returns} it misses the events that were published in between, and handles any resent event a second time"
 
 
 def forget(admin: AdminSteps, name: str, actor: AuditActor, *, unhandled: bool = False) -> Steps[None]:

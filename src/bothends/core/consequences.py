@@ -1,0 +1,24 @@
+"""States what each destructive step repeats or loses, for the hints that suggest it.
+
+Operators follow a hint word for word, often with ``--yes``, which skips the command's own question. The hint itself must
+therefore name the consequence.
+"""
+
+FORGET = (
+    "Forgetting a consumer deletes its inbox: if a later release declares it again, as after a rollback, it handles the "
+    "retained events a second time"
+)
+"""Follows ``consumers forget``."""
+REWIND = "Add --dry-run first: events that the inbox does not record are handled, even if they were skipped or handled before"
+"""Follows ``consumers reset`` to an earlier position."""
+ADD_AGAIN = (
+    "add the missing events again, using your application's data and their original ids (under a new id, an event takes effect "
+    "a second time in each consumer that has already handled it)"
+)
+"""The repair for lost events that no outbox has retained."""
+ADVANCE = "a skipped version is ignored if it arrives later"
+"""Follows ``keys advance``."""
+ABORT = "an abort undoes the steps that the saga has completed"
+"""Follows ``sagas abort``."""
+DISMISS = "dismissed events are never reported again"
+"""Follows ``missing dismiss``."""
