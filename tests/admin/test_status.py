@@ -15,6 +15,7 @@ from bothends.stores.postgresql.dialect import PostgresqlAdminSteps
 from bothends.stores.postgresql.relay import PostgresqlRelaySteps
 from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
 from bothends.stores.steps import Sql
+from bothends.stores.troubles import HealthProblem
 from tests.admin.shelf import Shelf
 
 
@@ -63,7 +64,7 @@ def test_held_dead_and_delayed_are_told_apart(shelf: Shelf) -> None:
     assert "topic b does not accept events: its queue is full" in whats
 
 
-def unavailable_topics(shelf: Shelf) -> list[health.HealthFinding]:
+def unavailable_topics(shelf: Shelf) -> list[HealthProblem]:
     findings = health.of_outbox("orders", shelf.run(outbox_status(shelf.admin)))
     return [finding for finding in findings if finding.kind == "topic_unavailable"]
 

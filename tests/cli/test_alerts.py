@@ -212,7 +212,7 @@ def test_missing_events_are_told_at_once_for_each_source_and_an_id_mentions_nobo
     assert watch.after(0, verified=sources) == [f"firing inventory.stock/events_missing/t/{name}" for name in "ab"]
     first, second = watch.receiver.got
     assert ("`bothends outbox resend --id a1`" in first["text"], first["owner"]) == (True, "team-stock")
-    assert ("<" in second["text"], "`bothends missing list --consumer inventory.stock`" in second["text"]) == (False, True)
+    assert ("<" in second["text"], "`bothends health`" in second["text"]) == (False, True)
     assert watch.after(60, verified=sources[1:]) == [
         "firing inventory.stock/manifests_missing/t/c",
         "resolved inventory.stock/events_missing/t/a",

@@ -156,7 +156,7 @@ def test_the_findings_exist_and_the_warnings_are_documented() -> None:
     made = {
         argument.value
         for node in _nodes((*LOGGING, "admin/warnings.py"))
-        if isinstance(node, ast.Call) and ast.unparse(node.func) in ("HealthProblem", "HealthFinding")
+        if isinstance(node, ast.Call) and ast.unparse(node.func) == "HealthProblem"
         for argument in node.args
         if isinstance(argument, ast.Constant)
     }

@@ -1,20 +1,19 @@
 """Finds the problems that need an operator now, each with its fix, in the result of ``status.read``."""
 
 import re
-from collections import defaultdict
 from collections.abc import Sequence
-from typing import Literal, NamedTuple, Self
+from typing import Literal
 
-from bothends.admin.hooks import ConsumerProblem, StatusHooks
-from bothends.admin.status_types import AppStatus, ConsumerNumbers, ConsumerStatus, Finding, OutboxNumbers
+from bothends.admin.hooks import StatusHooks
+from bothends.admin.status_types import AppStatus, ConsumerNumbers, ConsumerStatus, OutboxNumbers
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.display import amount, size
 from bothends.core.message_names import CELERY_TOPICS
 from bothends.core.sources import ON_THE_WAY, poll_reason_of
-from bothends.errors import hint
 from bothends.stores.consumers import OVERDUE_RUN
 from bothends.stores.operations.consumer_counts import HourCounts
 from bothends.stores.operations.outbox_counts import LiveRelayInfo, ReplicationSlotStatus
+from bothends.stores.troubles import HealthProblem
 
 WAITING_S = 60.0
 """Seconds that an event may wait in the outbox before this is a finding."""
@@ -41,123 +40,87 @@ _DUPLICATES: tuple[tuple[_Duplicate, str, str], ...] = (
 )
 
 
-class _HealthFindingFields(NamedTuple):
-    where: str
-    what: str
-    fix: str
-    kind: str = "other"
-    """A stable name for the kind of problem, which stays the same while the numbers in ``what`` change."""
-    since_s: float | None = None
-    """How many seconds ago the problem began, if that is known."""
-    owner: str = ""
-    runbook: str = ""
-
-
-class HealthFinding(_HealthFindingFields):
-    """A problem that needs an operator, with its fix. Commands in ``fix`` are rewritten to the form in which the user's project
-    runs them, also in JSON and in alerts."""
-
-    def __new__(
-        cls,
-        where: str,
-        what: str,
-        fix: str,
-        kind: str = "other",
-        since_s: float | None = None,
-        owner: str = "",
-        runbook: str = "",
-    ) -> Self:
-        return super().__new__(cls, where, what, hint(fix), kind, since_s, owner, runbook)
-
-    def as_json(self) -> Finding:
-        return {
-            "where": self.where,
-            "what": self.what,
-            "fix": self.fix,
-            "kind": self.kind,
-            "since_s": self.since_s,
-            "owner": self.owner,
-            "runbook": self.runbook,
-        }
-
-
-def findings(numbers: AppStatus, hooks: StatusHooks, *, with_subjects: bool = True) -> list[HealthFinding]:
-    """Returns the findings about everything that ``status.read`` has read. With ``with_subjects=False``, leaves out the
-    features' problems that have a ``subject``."""
+def findings(numbers: AppStatus, hooks: StatusHooks) -> list[HealthProblem]:
+    """Returns the findings about everything that ``status.read`` has read, whether or not they are muted."""
     results = []
     for outbox in numbers["outboxes"]:
         if "error" not in outbox:
             results += of_outbox(f"outbox {outbox['name']}", outbox)
     for consumer in numbers["consumers"]:
-        problems = [problem for problem in hooks.problems(consumer) if with_subjects or not problem.subject]
-        results += of_consumer(consumer, problems)
-    return results + [HealthFinding(**finding) for finding in (*numbers["left_behind"], *numbers["unknown"])]
+        results += of_consumer(consumer, hooks.problems(consumer))
+    return results + [
+        HealthProblem(**finding) for finding in (*numbers["left_behind"], *numbers["unknown"], *numbers["commands"])
+    ]
 
 
-def unreachable(where: str, what: str) -> HealthFinding:
+def unreachable(where: str, what: str) -> HealthProblem:
     """Returns the finding about a server that gives no answer."""
-    return HealthFinding(
-        where, what, "check that the server is running, and that `bothends config` shows the right URL", "unreachable"
+    return HealthProblem(
+        "unreachable", what, "check that the server is running, and that `bothends config` shows the right URL", where=where
     )
 
 
-def _with_troubles(name: str, status: OutboxNumbers | ConsumerNumbers, results: list[HealthFinding]) -> list[HealthFinding]:
+def _with_troubles(name: str, status: OutboxNumbers | ConsumerNumbers, results: list[HealthProblem]) -> list[HealthProblem]:
     """Returns ``results``, preceded by the problems that workers or relays have reported themselves. Omits a reported problem
     if a finding of the same kind exists."""
     kinds = {finding.kind for finding in results}
-    return [HealthFinding(name, **trouble) for trouble in status["troubles"] if trouble["kind"] not in kinds] + results
+    return [HealthProblem(**trouble, where=name) for trouble in status["troubles"] if trouble["kind"] not in kinds] + results
 
 
-def of_outbox(name: str, status: OutboxNumbers) -> list[HealthFinding]:
+def of_outbox(name: str, status: OutboxNumbers) -> list[HealthProblem]:
     """Returns the findings about one outbox."""
     results = []
     oldest = status["oldest_age_s"] or 0.0
     waiting = status["waiting"] + status["delayed_due"]
     if waiting and not status["relays"]:
         results.append(
-            HealthFinding(
-                name,
+            HealthProblem(
+                "no_relay",
                 f"{amount(waiting, 'event waits', 'events wait')} and no relay is alive",
                 "start `bothends relay`",
-                "no_relay",
                 status["oldest_age_s"],
+                where=name,
             )
         )
     elif oldest > WAITING_S:
         results.append(
-            HealthFinding(
-                name, f"the oldest event has waited {oldest:.0f} s", "`bothends status` shows the topic", "outbox_late", oldest
+            HealthProblem(
+                "outbox_late",
+                f"the oldest event has waited {oldest:.0f} s",
+                "`bothends status` shows the topic",
+                oldest,
+                where=name,
             )
         )
     for relay in status["relays"]:
         if relay["state"] != "ok":
             results.append(
-                HealthFinding(
-                    name,
+                HealthProblem(
+                    "relay_trouble",
                     f"relay {relay['name']} is {relay['state']}: {relay['detail']}",
                     "check that the broker is running and reachable; no events are lost in the meantime",
-                    "relay_trouble",
+                    where=name,
                 )
             )
         if relay["wants"] in ("wal", "message") and relay["source"] == "poll":
             results += _polls(name, relay)
     for slot in status["slots"]:
-        results += [finding._replace(kind="slot") for finding in _slot(name, slot, status["relays"])]
+        results += _slot(name, slot, status["relays"])
     for lost in status["slots_lost"]:
         results.append(
-            HealthFinding(
-                name,
+            HealthProblem(
+                "slot_lost",
                 f"slot {lost['slot']} was lost ({lost['why']}): messages that were added between the write-ahead log "
                 f"positions {lost['after']} and {lost['until']}, before {lost['at']}, may not have been published",
                 "add the missing events again, using your application's data; this finding is reported for seven days",
-                "slot_lost",
+                where=name,
             )
         )
     results += _of_topics(name, status)
     return _with_troubles(name, status, results)
 
 
-def _of_topics(name: str, status: OutboxNumbers) -> list[HealthFinding]:
+def _of_topics(name: str, status: OutboxNumbers) -> list[HealthProblem]:
     """Finds topics that do not accept events, and events that the relay has given up."""
     results = _of_celery_calls(name, status)
     for topic in status["topics"]:
@@ -166,21 +129,21 @@ def _of_topics(name: str, status: OutboxNumbers) -> list[HealthFinding]:
             why = f"does not accept events: {reason}" if reason else "is missing or has no leader, or access to it is denied"
             fix = "`bothends doctor` finds unreachable brokers and missing topics; `bothends topics create` adds topics"
             results.append(
-                HealthFinding(name, f"topic {topic['topic']} {why}", fix, "topic_unavailable", topic["oldest_age_s"])
+                HealthProblem("topic_unavailable", f"topic {topic['topic']} {why}", fix, topic["oldest_age_s"], where=name)
             )
         if topic["dead"]:
             results.append(
-                HealthFinding(
-                    name,
+                HealthProblem(
+                    "dead_events",
                     f"{amount(topic['dead'], 'dead event')} of topic {topic['topic']}",
                     "`bothends dead list --outbox`",
-                    "dead_events",
+                    where=name,
                 )
             )
     return results
 
 
-def _of_celery_calls(name: str, status: OutboxNumbers) -> list[HealthFinding]:
+def _of_celery_calls(name: str, status: OutboxNumbers) -> list[HealthProblem]:
     """Finds calls that Celery's broker does not accept. Each task has a topic of its own, so all topics share one finding."""
     held = [topic for topic in status["topics"] if topic.get("unavailable") and topic["topic"].startswith(CELERY_TOPICS)]
     if not held:
@@ -193,13 +156,13 @@ def _of_celery_calls(name: str, status: OutboxNumbers) -> list[HealthFinding]:
     where = f" on the host of relay {affected[0]}" if affected else ""
     way_out = "; if only that host is cut off, stop that relay" if 0 < len(affected) < len(status["relays"]) else ""
     return [
-        HealthFinding(
-            name,
+        HealthProblem(
+            "topic_unavailable",
             f"Celery calls are held in the outbox ({listed}): {reason}",
             f"check that Celery's broker is reachable (`bothends doctor`{where}) and that the queue is not full; the relay "
             f"retries automatically{way_out}",
-            "topic_unavailable",
             max(topic["oldest_age_s"] or 0.0 for topic in held),
+            where=name,
         )
     ]
 
@@ -211,7 +174,7 @@ def _reason_of(topics: Sequence[str], relays: Sequence[LiveRelayInfo]) -> str | 
     return next((found[1] for relay in relays if (found := pattern.search(relay["detail"]))), None)
 
 
-def _polls(name: str, relay: LiveRelayInfo) -> list[HealthFinding]:
+def _polls(name: str, relay: LiveRelayInfo) -> list[HealthProblem]:
     """Finds a relay that should read the write-ahead log but polls the table.
 
     Returns nothing if another relay reads the log, did so a moment ago, or is the cause, since that relay's own state shows
@@ -222,16 +185,16 @@ def _polls(name: str, relay: LiveRelayInfo) -> list[HealthFinding]:
         return []
     waits = "; new events wait in the write-ahead log" if relay["wants"] == "message" else ""
     return [
-        HealthFinding(
-            name,
+        HealthProblem(
+            "relay_polls",
             f"relay {relay['name']} polls, though relay_source is {relay['wants']}: {reason}{waits}",
             f"{poll_reason_of(reason).remedy}; the relay retries automatically",
-            "relay_polls",
+            where=name,
         )
     ]
 
 
-def _slot(name: str, slot: ReplicationSlotStatus, relays: Sequence[LiveRelayInfo]) -> list[HealthFinding]:
+def _slot(name: str, slot: ReplicationSlotStatus, relays: Sequence[LiveRelayInfo]) -> list[HealthProblem]:
     """Finds a replication slot that the server is about to drop, or that retains write-ahead log which none of the live
     ``relays`` reads."""
     slot_name = slot["slot"]
@@ -241,21 +204,23 @@ def _slot(name: str, slot: ReplicationSlotStatus, relays: Sequence[LiveRelayInfo
     messages = slot["carries"] == "messages"
     if slot["wal_status"] == "unreserved":
         return [
-            HealthFinding(
-                name,
+            HealthProblem(
+                "slot",
                 f"slot {slot_name} is unreserved: it retains more WAL than max_slot_wal_keep_size allows; the server will "
                 "invalidate the slot at its next checkpoint",
                 "make sure that a relay reads the slot: events that it reads before the checkpoint are not lost",
+                where=name,
             )
         ]
     if slot["wal_status"] == "lost":
         return [
-            HealthFinding(
-                name,
+            HealthProblem(
+                "slot",
                 f"slot {slot_name} is lost: it retained more WAL than max_slot_wal_keep_size allows"
                 + (", and the messages that were not read are gone" if messages else ""),
                 "make sure that a relay is running: it creates a new slot, and publishes the events that are in the "
                 "outbox table",
+                where=name,
             )
         ]
     drop = f"select pg_drop_replication_slot('{slot_name}')" + (" (this loses the unread messages)" if messages else "")
@@ -264,11 +229,12 @@ def _slot(name: str, slot: ReplicationSlotStatus, relays: Sequence[LiveRelayInfo
             []
             if retained < RETAINED_BYTES and not messages
             else [
-                HealthFinding(
-                    name,
+                HealthProblem(
+                    "slot",
                     f"no relay is alive, and slot {slot_name} retains {size(retained)} of the write-ahead log"
                     + (", which contains the unpublished messages" if messages else ""),
                     f"start `bothends relay`; if you no longer need a relay, run: {drop}",
+                    where=name,
                 )
             ]
         )
@@ -281,42 +247,39 @@ def _slot(name: str, slot: ReplicationSlotStatus, relays: Sequence[LiveRelayInfo
             else f"the outbox table has all events, and {drops} when it retains more than wal_budget_mb"
         )
         return [
-            HealthFinding(
-                name,
+            HealthProblem(
+                "slot",
                 f"no live relay reads slot {slot_name}, which carries {slot['carries']} and retains {size(retained)} of WAL",
                 f"{remedy}; if you no longer need the slot, run: {drop}",
+                where=name,
             )
         ]
     return []
 
 
-def of_consumer(status: ConsumerStatus, problems: Sequence[ConsumerProblem] = ()) -> list[HealthFinding]:
+def of_consumer(status: ConsumerStatus, problems: Sequence[HealthProblem] = ()) -> list[HealthProblem]:
     """Returns the findings about one consumer, among them the ``problems`` that features have found."""
     name = status["consumer"]
-    of_features = defaultdict[str, list[HealthFinding]](list)
-    for problem in problems:
-        of_features[problem.position].append(HealthFinding(name, problem.what, problem.fix, problem.kind, problem.since_s))
     results = [
-        *of_features["first"],
         *([] if "job" in status else _no_worker(name, status)),
         *_position_lost(name, status),
         *_shared(name, status),
-        *_dead_and_blocked(name, status),
-        *of_features["before_stall"],
+        *dead_letters(name, status),
+        *_blocked(name, status),
+        *problems,
         *_stalled(name, status),
-        *of_features["after_stall"],
         *_misspelt(name, status),
         *_duplicates(name, status["hours"]),
         *_not_consuming(name, status),
         *_topics_lost(name, status),
     ]
     return [
-        finding._replace(owner=status["owner"], runbook=status.get("runbook") or "")
+        finding._replace(where=name, owner=status["owner"], runbook=status.get("runbook") or "")
         for finding in _with_troubles(name, status, results)
     ]
 
 
-def _no_worker(name: str, status: ConsumerStatus) -> list[HealthFinding]:
+def _no_worker(name: str, status: ConsumerStatus) -> list[HealthProblem]:
     """Finds messages that wait, or may wait, while no worker is alive."""
     results = []
     parked = 0 if status["held_keys"] == status["parked_keys"] else status["parked"]
@@ -325,10 +288,10 @@ def _no_worker(name: str, status: ConsumerStatus) -> list[HealthFinding]:
         waits = amount(waiting, "message waits", "messages wait")
         seen_age_s = status["worker_seen_age_s"]
         results.append(
-            HealthFinding(name, f"{waits}, and the consumer has never been started", "start `bothends work`", "no_worker")
+            HealthProblem("no_worker", f"{waits}, and the consumer has never been started", "start `bothends work`", where=name)
             if seen_age_s is None
-            else HealthFinding(
-                name,
+            else HealthProblem(
+                "no_worker",
                 f"{waits}, and no worker has been alive for {seen_age_s:.0f} s",
                 "start `bothends work`, and check the previous worker's log output to find out why it exited"
                 if status.get("declared", True)
@@ -336,51 +299,51 @@ def _no_worker(name: str, status: ConsumerStatus) -> list[HealthFinding]:
                 "this name until its messages are handled (it then also handles the messages that its successor has "
                 f"handled), or abandon them with `bothends consumers forget {name} --unhandled`; otherwise start "
                 "`bothends work` in the application that declares it",
-                "no_worker",
                 seen_age_s,
+                where=name,
             )
         )
     elif status.get("uncounted") and not status["worker_alive"]:
         results.append(
-            HealthFinding(
-                name,
+            HealthProblem(
+                "no_worker",
                 "no worker is alive, and the broker does not report how many messages are waiting",
                 "start `bothends work`",
-                "no_worker",
                 status["worker_seen_age_s"],
+                where=name,
             )
         )
     return results
 
 
-def _position_lost(name: str, status: ConsumerStatus) -> list[HealthFinding]:
+def _position_lost(name: str, status: ConsumerStatus) -> list[HealthProblem]:
     """Finds a consumer whose position points to records that the broker has deleted."""
     results = []
     if status.get("positions_lost"):
         results.append(
-            HealthFinding(
-                name,
+            HealthProblem(
+                "position_lost",
                 "the broker no longer has the records at the consumer's position in "
                 f"{', '.join(status['positions_lost'][:10])}: events may be lost",
                 f"`bothends consumers reset {name} --to earliest`, and {_repair_of_loss(name, status)}",
-                "position_lost",
+                where=name,
             )
         )
     return results
 
 
-def _topics_lost(name: str, status: ConsumerStatus) -> list[HealthFinding]:
+def _topics_lost(name: str, status: ConsumerStatus) -> list[HealthProblem]:
     """Finds topics that were deleted and recreated in the last seven days."""
     results = []
     for lost in status["topics_lost"]:
         results.append(
-            HealthFinding(
-                name,
+            HealthProblem(
+                "topic_lost",
                 f"topic {lost['topic']} was deleted and recreated (detected at {lost['at']}): unhandled events in the old "
                 "topic are lost",
                 f"{_repair_of_loss(name, status)}; this finding is reported for seven days"
                 + (", or until all events are verified" if status.get("verified") else ""),
-                "topic_lost",
+                where=name,
             )
         )
     return results
@@ -394,90 +357,96 @@ def _repair_of_loss(name: str, status: ConsumerStatus) -> str:
     )
 
 
-def _shared(name: str, status: ConsumerStatus) -> list[HealthFinding]:
+def _shared(name: str, status: ConsumerStatus) -> list[HealthProblem]:
     """Finds a consumer name that is used by the workers of several applications."""
     results = []
     if len(status["applications"]) > 1:
         results.append(
-            HealthFinding(
-                name,
+            HealthProblem(
+                "consumer_shared",
                 "workers with different handlers share this consumer's events, so each event reaches only one of them: "
                 f"{', '.join(status['applications'])}",
                 SHARED_CONSUMER_REMEDY,
-                "consumer_shared",
+                where=name,
             )
         )
     return results
 
 
-def _dead_and_blocked(name: str, status: ConsumerStatus) -> list[HealthFinding]:
-    """Finds dead letters that are not on hold, and keys that are blocked by a dead letter or by an unknown version or type."""
+def dead_letters(name: str, status: ConsumerStatus) -> list[HealthProblem]:
+    """Finds dead letters that are not on hold."""
     results = []
     if dead := status["dead"] - status["dead_on_hold"]:
         causes = status["fingerprints"] - status["fingerprints_on_hold"]
         results.append(
-            HealthFinding(
-                name,
+            HealthProblem(
+                "dead_letters",
                 f"{amount(dead, 'dead letter')} of {amount(causes, 'cause')}",
                 f"`bothends dead list --group fingerprint --consumer {name}`",
-                "dead_letters",
                 status["oldest_dead_age_s"],
+                where=name,
             )
         )
+    return results
+
+
+def _blocked(name: str, status: ConsumerStatus) -> list[HealthProblem]:
+    """Finds keys that are blocked by a dead letter, or by an unknown version or type."""
+    results = []
     if status["held_keys"]:
         results.append(
-            HealthFinding(
-                name,
+            HealthProblem(
+                "held_keys",
                 f"{amount(status['held_keys'], 'key is', 'keys are')} held behind a dead letter",
                 f"`bothends keys list --consumer {name}`",
-                "held_keys",
                 status["key_ages_s"].get("held"),
+                where=name,
             )
         )
     if status["schema_keys"]:
         waits = amount(status["schema_keys"], "key waits", "keys wait")
         results.append(
-            HealthFinding(
-                name,
+            HealthProblem(
+                "newer_version",
                 f"{waits} for a worker that supports a newer event version or type",
                 "deploy the newer worker",
-                "newer_version",
                 status["key_ages_s"].get("schema"),
+                where=name,
             )
         )
     return results
 
 
-def _not_consuming(name: str, status: ConsumerStatus) -> list[HealthFinding]:
+def _not_consuming(name: str, status: ConsumerStatus) -> list[HealthProblem]:
     """Finds a consumer that fetches no new messages, because it is paused or has reached its limit of parked messages."""
     results = []
     if status["parked_full"]:
         results.append(
-            HealthFinding(
-                name,
+            HealthProblem(
+                "parked_full",
                 "the consumer has stopped fetching new messages: it has reached the limit of parked messages "
                 "(parked_max, parked_max_mb)",
                 f"`bothends keys list --consumer {name}` shows what the messages are waiting for; the consumer resumes "
                 "automatically when a tenth of the limit is free",
-                "parked_full",
+                where=name,
             )
         )
     if status["paused"]:
         pause = status["pause"]
         why = f", by {pause['by']}: {pause['reason']}".removesuffix(": ") if pause else ""
         results.append(
-            HealthFinding(
-                name,
+            HealthProblem(
+                "paused",
                 f"the consumer is paused{why}",
                 f"`bothends consumers resume {name}`",
-                "paused",
                 pause["age_s"] if pause else None,
+                where=name,
             )
         )
     return results
 
 
-def _stalled(name: str, status: ConsumerStatus) -> list[HealthFinding]:
+def _stalled(name: str, status: ConsumerStatus) -> list[HealthProblem]:
     """Finds a consumer whose workers are alive but make no progress."""
     error = status.get("stalled_by")
     since_s = status.get("stalled_s")
@@ -486,27 +455,27 @@ def _stalled(name: str, status: ConsumerStatus) -> list[HealthFinding]:
             "see `run_overdue` in the worker's log output, and set a timeout on each call to another system; if the finding "
             "stays, restart that worker, which loses a callback that hangs"
         )
-        return [HealthFinding(name, error, fix, "stalled", since_s)]
+        return [HealthProblem("stalled", error, fix, since_s, where=name)]
     if error:
         return [
-            HealthFinding(
-                name,
+            HealthProblem(
+                "stalled",
                 f"a worker cannot make progress, and keeps retrying the same messages: {error}",
                 "look for `outage_lasts`, `engine_broke` or `too_many_handlers_stuck` in the worker's log output; no "
                 "messages are lost in the meantime",
-                "stalled",
                 since_s,
+                where=name,
             )
         ]
     if starts := status.get("stalled_starts"):
         return [
-            HealthFinding(
-                name,
+            HealthProblem(
+                "stalled",
                 f"workers have started {starts} times, but no message was handled for {since_s:.0f} s",
                 "check the workers' log output to see whether they are being killed (`child_died`, a memory limit, a "
                 "liveness probe), or are waiting for the broker or a lock",
-                "stalled",
                 since_s,
+                where=name,
             )
         ]
     if since_s:
@@ -519,21 +488,21 @@ def _stalled(name: str, status: ConsumerStatus) -> list[HealthFinding]:
         for run in status.get("long_runs", ())[:1]:
             what += f"; a handler has been running for {run['age_s']:.0f} s"
             fix = f"`bothends running --consumer {name}` shows its message; {fix}"
-        return [HealthFinding(name, what, fix, "stalled", since_s)]
+        return [HealthProblem("stalled", what, fix, since_s, where=name)]
     return []
 
 
-def _misspelt(name: str, status: ConsumerStatus) -> list[HealthFinding]:
+def _misspelt(name: str, status: ConsumerStatus) -> list[HealthProblem]:
     """Finds a probable typo: a handler has never received an event, while an event type of nearly the same name is ignored.
     Ignored types alone are not reported, since a consumer may wait for one rare type of a shared topic."""
     never = status.get("never_received_types", ())
     return [
-        HealthFinding(
-            name,
+        HealthProblem(
+            "type_misspelt",
             f"the consumer ignores events of type {ignored['type']}, and its handler for {wanted} has never received an event",
             f"if one of the types is misspelt, correct it; `bothends consumers reset {name} --to earliest --dry-run` then "
             f"shows what can still be handled. If both types exist, add a handler for {ignored['type']} that does nothing",
-            "type_misspelt",
+            where=name,
         )
         for wanted in never
         for ignored in status["ignored_types"]
@@ -555,7 +524,7 @@ def _alike(first: str, second: str) -> bool:
     return is_typo and not any(map(str.isdigit, first + second))
 
 
-def _duplicates(name: str, hours: Sequence[HourCounts]) -> list[HealthFinding]:
+def _duplicates(name: str, hours: Sequence[HourCounts]) -> list[HealthProblem]:
     """Finds a high share of duplicates in the last two hours, if it is at least twice as high as before. ``hours`` is sorted
     latest first."""
     results = []
@@ -565,7 +534,7 @@ def _duplicates(name: str, hours: Sequence[HourCounts]) -> list[HealthFinding]:
         count = sum(hour[kind] for hour in recent)
         share = _share(recent, kind)
         if count >= DUPLICATES_MIN and share >= DUPLICATES_SHARE and share >= 2 * _share(before, kind):
-            results.append(HealthFinding(name, f"{share:.0%} of the latest messages were duplicates: {what}", fix, kind))
+            results.append(HealthProblem(kind, f"{share:.0%} of the latest messages were duplicates: {what}", fix, where=name))
     return results
 
 

@@ -5,26 +5,13 @@ Every function that reads or evaluates a whole status requires these hooks as an
 ``health`` would wrongly report success. ``wiring.status_hooks`` returns the hooks of all built-in features.
 """
 
-from collections.abc import Sequence
-from typing import Literal, NamedTuple
+from collections.abc import Collection, Sequence
 
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.status_types import ConsumerStatus, OptionalFields
 from bothends.service import Consumer
+from bothends.stores.troubles import HealthProblem
 from bothends.telemetry.metrics import Series
-
-
-class ConsumerProblem(NamedTuple):
-    """A problem that a feature has found at a consumer, such as missing events from one source, with its fix."""
-
-    what: str
-    fix: str
-    kind: str
-    since_s: float | None
-    subject: str = ""
-    """Gives the problem an alert of its own. Without a subject, a consumer's problems of one kind share an alert."""
-    position: Literal["first", "before_stall", "after_stall"] = "before_stall"
-    """Where the problem is listed among the consumer's findings: before all others, or beside that of a stalled worker."""
 
 
 class StatusHooks:
@@ -54,7 +41,12 @@ class StatusHooks:
         errors of whatever could not be read, by location."""
         return {}
 
-    def problems(self, consumer: ConsumerStatus) -> list[ConsumerProblem]:
+    def command_problems(self, console: AdminSession, service: str | None, unreachable: Collection[str]) -> list[HealthProblem]:
+        """Returns the problems of the commands that the application, or one service, sends. Skips the databases of the services
+        in ``unreachable``. Raises as ``AdminDatabase.ask`` does."""
+        return []
+
+    def problems(self, consumer: ConsumerStatus) -> list[HealthProblem]:
         """Returns the problems that show in the feature's figures in a consumer's status."""
         return []
 
@@ -97,7 +89,10 @@ class CompositeStatusHooks(StatusHooks):
             places |= feature.add_troubles(console, consumers, outboxes)
         return places
 
-    def problems(self, consumer: ConsumerStatus) -> list[ConsumerProblem]:
+    def command_problems(self, console: AdminSession, service: str | None, unreachable: Collection[str]) -> list[HealthProblem]:
+        return [problem for feature in self._features for problem in feature.command_problems(console, service, unreachable)]
+
+    def problems(self, consumer: ConsumerStatus) -> list[HealthProblem]:
         return [problem for feature in self._features for problem in feature.problems(consumer)]
 
     def gauges(self, consumer: ConsumerStatus) -> dict[Series, float]:

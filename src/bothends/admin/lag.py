@@ -8,7 +8,7 @@ from functools import partial
 
 from bothends.admin import queues, troubles
 from bothends.admin.console import AdminDatabase
-from bothends.admin.health import HealthFinding, unreachable
+from bothends.admin.health import unreachable
 from bothends.admin.status_types import ConsumerStatus
 from bothends.base.events import queue_of
 from bothends.brokers.contract import Broker, Lag, queues_for
@@ -29,7 +29,7 @@ _YOUNG_S = 10.0
 
 
 def add_from_broker(
-    consumer: ConsumerStatus, declared: Consumer | None, database: AdminDatabase, broker: Broker, unknown: list[HealthFinding]
+    consumer: ConsumerStatus, declared: Consumer | None, database: AdminDatabase, broker: Broker, unknown: list[HealthProblem]
 ) -> None:
     """Adds the lag, and the figures derived from it, to the status of a consumer with topics. Adds a finding to ``unknown`` for
     whatever the broker cannot report."""
@@ -53,7 +53,7 @@ def _advise_forgetting(consumer: ConsumerStatus) -> None:
 
 
 def _add_bands(
-    consumer: ConsumerStatus, declared: Consumer, database: AdminDatabase, broker: Broker, unknown: list[HealthFinding]
+    consumer: ConsumerStatus, declared: Consumer, database: AdminDatabase, broker: Broker, unknown: list[HealthProblem]
 ) -> None:
     try:
         topics = database.ask(_unread_bands(database.store.admin, consumer, declared))
@@ -62,7 +62,7 @@ def _add_bands(
         unknown.append(unreachable(consumer["consumer"], f"the backlog of the consumer's priority topics is unknown: {error}"))
 
 
-def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFinding], patience_s: float) -> None:
+def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthProblem], patience_s: float) -> None:
     name = consumer["consumer"]
     started = consumer["worker_seen_age_s"] is not None
     try:
@@ -109,7 +109,7 @@ def _expiring_topics(broker: Broker, partitions: Sequence[Lag]) -> Iterator[Heal
                 yield trouble
 
 
-def _add_backlog(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFinding], patience_s: float) -> None:
+def _add_backlog(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthProblem], patience_s: float) -> None:
     try:
         oldest_s = queues.backlog(consumer, broker)
     except BothendsError as error:
@@ -182,7 +182,7 @@ def _waited_s(broker: Broker, partitions: Sequence[Lag]) -> float:
     return max((time.time() - record.timestamp_ms / 1000 for record in records if record.timestamp_ms > 0), default=0.0)
 
 
-def abandoned(brokers: list[Broker], declared: set[str], unknown: list[HealthFinding]) -> dict[str, int]:
+def abandoned(brokers: list[Broker], declared: set[str], unknown: list[HealthProblem]) -> dict[str, int]:
     """Returns consumer groups that belong to no consumer of the application, but keep the broker from removing records."""
     records_by_group: dict[str, int] = {}
     for broker in dict.fromkeys(brokers):

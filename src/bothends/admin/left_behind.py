@@ -10,7 +10,6 @@ from typing import Literal
 
 from bothends.admin import causes
 from bothends.admin.console import AdminDatabase, AdminSession
-from bothends.admin.health import HealthFinding
 from bothends.core.display import amount
 from bothends.core.message_names import TASK_TYPE
 from bothends.service import Consumer
@@ -21,6 +20,7 @@ from bothends.stores.operations.consumer_counts import count_waiting
 from bothends.stores.operations.consumer_rows import FutureWorkCountKey, find_owed
 from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.steps import Steps
+from bothends.stores.troubles import HealthProblem
 
 _Successor = Literal["declared", "started"]
 _SIDE_BY_SIDE_S = 86_400.0
@@ -35,12 +35,12 @@ REMEDY = (
 
 def left_behind(
     admin: AdminSteps, others: Sequence[StoredConsumer], declared: Mapping[Consumer, StoredConsumer | None]
-) -> Steps[tuple[list[HealthFinding], list[HealthFinding]]]:
+) -> Steps[tuple[list[HealthProblem], list[HealthProblem]]]:
     """Returns findings and warnings about those consumers in ``others`` that have messages left but no live worker. A consumer
     that looks like a ``declared`` one under another service or group prefix gives a finding. The rest may belong to another
     application, and give warnings."""
-    findings = list[HealthFinding]()
-    warnings = list[HealthFinding]()
+    findings = list[HealthProblem]()
+    warnings = list[HealthProblem]()
     by_id = {record.id: record for record in others}
     if not others:
         return findings, warnings
@@ -52,15 +52,15 @@ def left_behind(
         if dead or parked:
             successor = yield from _successor(admin, row, declared, started_s, age_s)
             (warnings if successor is None else findings).append(
-                HealthFinding(
-                    row.name,
+                HealthProblem(
+                    "left_behind",
                     f"the consumer has {amount(dead, 'dead letter')} and {amount(parked, 'parked message')}, but no live "
                     "worker, and this application does not declare it",
                     f"`bothends dead list --consumer {row.name}` shows the dead letters. If the consumer belongs to another "
                     f"application, start that application. {_remedy(row, successor)}",
-                    "left_behind",
                     round(age_s, 1),
-                    owner,
+                    where=row.name,
+                    owner=owner,
                 )
             )
     return findings, warnings
@@ -132,7 +132,7 @@ def left_by(
     return own_work + Counter(own_events)
 
 
-def stranded(console: AdminSession, gone: Collection[str], owed: OwedByDatabase) -> list[HealthFinding]:
+def stranded(console: AdminSession, gone: Collection[str], owed: OwedByDatabase) -> list[HealthProblem]:
     """Finds the pending work of the removed consumers ``gone``, and calls for a task queue that is not declared. Other events
     without a handler are not reported, since another application may read their topic."""
     rows = [(database, row) for database in owed for row, _, _ in console.owned(database) if row.name in gone]
@@ -143,11 +143,11 @@ def stranded(console: AdminSession, gone: Collection[str], owed: OwedByDatabase)
         if is_queued_task and not any(item in counts for counts in left.values()):
             left.setdefault(item.topic, Counter())[item] = count
     return [
-        HealthFinding(
-            name,
+        HealthProblem(
+            "work_stranded",
             f"this consumer or task queue is not declared, but still has pending work: at least {describe_owed(work)}",
             REMEDY,
-            "work_stranded",
+            where=name,
         )
         for name, work in left.items()
         if work

@@ -13,6 +13,7 @@ from bothends.admin import status
 from bothends.admin.console import AdminSession
 from bothends.admin.health import unreachable
 from bothends.admin.hooks import StatusHooks
+from bothends.admin.problems import ProblemWatch
 from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
 from bothends.core.thread_context import empty_context
 from bothends.service.application import LoadedApplication
@@ -64,19 +65,31 @@ class DatabaseMetrics:
         self._down: Values = {("database_up", chosen.name): [0] for chosen in app.chosen(service)}
         self._values: Values = self._down
         self._numbers = status.unread(app.name, [])
+        self._watch = ProblemWatch(app, hooks, service, clock)
         self._read_at = -math.inf
         self._lock = threading.Lock()
         self._reading: threading.Thread | None = None
 
-    def text(self) -> str:
-        """Returns the gauges in Prometheus' text format. Raises MissingExtra, but does not raise if a server is unavailable."""
+    def text(self, *, with_alerts: bool = False) -> str:
+        """Returns the gauges in Prometheus' text format. ``with_alerts`` adds the firing alerts, for a process that has no
+        ``AlertMonitor``. Raises MissingExtra, but does not raise if a server is unavailable."""
         client()
-        return text(self._values if self._fresh() else self._down)
+        values, numbers = self._latest()
+        if with_alerts:
+            with self._lock:
+                self._watch.look(numbers)
+                values = {**values, **self._watch.gauges()}
+        return text(values)
 
     def numbers(self) -> AppStatus:
         """Returns the result of ``status.read`` on which the gauges are based. If no reading is available, returns a status
         with that as its only problem."""
-        return self._numbers if self._fresh() else self._unread(f"no response within {WAIT_S:g} s")
+        return self._latest()[1]
+
+    def _latest(self) -> tuple[Values, AppStatus]:
+        if self._fresh():
+            return self._values, self._numbers
+        return self._down, self._unread(f"no response within {WAIT_S:g} s")
 
     def _unread(self, why: str) -> AppStatus:
         finding = unreachable(self._app.name, f"a database or broker cannot be read: {why}")

@@ -7,10 +7,10 @@ letters are exact.
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from bothends.admin import ignored_types, lag, running, troubles, warnings
+from bothends.admin import ignored_types, lag, mutes, running, troubles, warnings
 from bothends.admin.console import AdminDatabase, AdminSession, WrongTables
 from bothends.admin.consumer_numbers import consumer_status, loops, never_started
-from bothends.admin.health import HealthFinding, unreachable
+from bothends.admin.health import unreachable
 from bothends.admin.hooks import StatusHooks
 from bothends.admin.left_behind import left_behind, stranded
 from bothends.admin.outbox_numbers import outbox_status
@@ -19,6 +19,7 @@ from bothends.admin.status_types import (
     ConsumerNumbers,
     ConsumerStatus,
     LoopStatus,
+    Mute,
     OptionalFields,
     OutboxStatus,
     UnreadableOutboxStatus,
@@ -50,7 +51,7 @@ def read(console: AdminSession, service: str | None, hooks: StatusHooks) -> AppS
     return builder.finish()
 
 
-def unread(app: str, unknown: Sequence[HealthFinding]) -> AppStatus:
+def unread(app: str, unknown: Sequence[HealthProblem]) -> AppStatus:
     """Returns an empty status that only reports what could not be read: as findings in ``unknown``, and as text in
     ``problems``."""
     return {
@@ -61,8 +62,10 @@ def unread(app: str, unknown: Sequence[HealthFinding]) -> AppStatus:
         "abandoned": {},
         "left_behind": [],
         "warnings": [],
-        "unknown": [finding.as_json() for finding in unknown],
+        "unknown": [troubles.as_finding(finding) for finding in unknown],
         "problems": [f"{finding.where}: {finding.what}" for finding in unknown],
+        "commands": [],
+        "mutes": [],
     }
 
 
@@ -76,9 +79,10 @@ class _AppStatusBuilder:
         self._outboxes: list[OutboxStatus | UnreadableOutboxStatus] = []
         self._consumers: list[ConsumerStatus] = []
         self._loops: list[LoopStatus] = []
-        self._left_behind: list[HealthFinding] = []
-        self._warnings: list[HealthFinding] = []
-        self._unknown: list[HealthFinding] = []
+        self._left_behind: list[HealthProblem] = []
+        self._warnings: list[HealthProblem] = []
+        self._unknown: list[HealthProblem] = []
+        self._mutes: list[Mute] = []
         self._brokers: list[Broker] = []
         self._outbox_databases: list[AdminDatabase] = []
         self._consumer_databases: dict[str, AdminDatabase] = {}
@@ -95,7 +99,7 @@ class _AppStatusBuilder:
         except BothendsError as error:
             self._outboxes.append({"name": service.name, "error": str(error), "wrong_tables": isinstance(error, WrongTables)})
             self._unknown.append(
-                HealthFinding(service.name, str(error), _TABLES_FIX, "tables")
+                HealthProblem("tables", str(error), _TABLES_FIX, where=service.name)
                 if isinstance(error, WrongTables)
                 else unreachable(service.name, str(error))
             )
@@ -117,6 +121,7 @@ class _AppStatusBuilder:
         names = {name for consumer in console.app.declared() for name in console.names(consumer)}
         names |= {consumer["group"] for consumer in self._consumers if consumer["consumer"] in names}
         names |= set(map(group_for, names))
+        commands = self._find_command_problems()
         abandoned = lag.abandoned(self._brokers, names, self._unknown)
         return {
             **unread(console.app.name, self._unknown),
@@ -124,9 +129,19 @@ class _AppStatusBuilder:
             "consumers": self._consumers,
             "loops": self._loops,
             "abandoned": abandoned,
-            "left_behind": [finding.as_json() for finding in self._left_behind],
-            "warnings": [finding.as_json() for finding in self._warnings],
+            "left_behind": [troubles.as_finding(finding) for finding in self._left_behind],
+            "warnings": [troubles.as_finding(finding) for finding in self._warnings],
+            "commands": [troubles.as_finding(finding) for finding in commands],
+            "mutes": mutes.merged(self._mutes),
         }
+
+    def _find_command_problems(self) -> list[HealthProblem]:
+        away = {outbox["name"] for outbox in self._outboxes if "error" in outbox}
+        try:
+            return self._hooks.command_problems(self._console, self._chosen, away)
+        except BothendsError as error:
+            self._unknown.append(unreachable("requests", str(error)))
+            return []
 
     def _read_outbox(self, service: Service, database: AdminDatabase) -> OutboxStatus:
         """Reads the status of a service's outbox. Also collects the pending work and the messages of undeclared consumers in
@@ -137,6 +152,7 @@ class _AppStatusBuilder:
         namesakes, strangers = _find_left_behind(self._console, database, self._chosen)
         self._left_behind += namesakes
         self._warnings += strangers
+        self._mutes += database.ask(mutes.active(database.store.admin))
         return {"name": service.name, "database": mask(database.store.url), **outbox}
 
     def _add_warnings(self, service: Service, database: AdminDatabase, *, with_outbox: bool) -> None:
@@ -156,9 +172,7 @@ class _AppStatusBuilder:
                 has_positions = self._console.has_positions(service)
                 reports = database.ask(ignored_types.find(database.store.admin, row, declared, has_positions=has_positions))
                 consumer["troubles"] += map(troubles.as_json, reports.findings)
-                self._warnings += [
-                    HealthFinding(consumer["consumer"], **troubles.as_json(report)) for report in reports.warnings
-                ]
+                self._warnings += [report._replace(where=consumer["consumer"]) for report in reports.warnings]
 
     def _answering_broker(self, service: Service) -> Broker | None:
         """Returns the service's broker, or None if it does not answer. Adds one finding for each unreachable broker."""
@@ -186,7 +200,7 @@ class _AppStatusBuilder:
 
 def _find_left_behind(
     console: AdminSession, database: AdminDatabase, service: str | None
-) -> tuple[list[HealthFinding], list[HealthFinding]]:
+) -> tuple[list[HealthProblem], list[HealthProblem]]:
     """Returns findings and warnings about messages of consumers that belong to no service of this application. Ignores
     consumers of this application's services that have another database URL: it may lead to this database with another role, or
     to a copy that took their messages along."""
@@ -251,7 +265,7 @@ def _with_declaration(
 
 
 def _find_failover_losses(
-    console: AdminSession, service: Service, database: AdminDatabase, unknown: list[HealthFinding]
+    console: AdminSession, service: Service, database: AdminDatabase, unknown: list[HealthProblem]
 ) -> list[HealthProblem]:
     """Checks whether the broker still has the last records that it confirmed to the outbox's relays. Returns a problem report
     if a failover has lost events in the last seven days, or may have. Adds a finding to ``unknown`` if the broker cannot be

@@ -309,6 +309,22 @@ class LoopStatus(TypedDict):
     processed_per_s: float
 
 
+class Mute(TypedDict):
+    """An operator's decision that the problems of one `kind` at `where` can wait `until` a time."""
+
+    kind: str
+    where: str
+    until: str
+    by: str
+    note: str
+
+
+class MuteWithProblems(Mute):
+    """A mute, with the problems that it currently hides."""
+
+    problems: list[Finding]
+
+
 class BaseStatus(TypedDict):
     """`unknown` has a finding for everything that could not be read, and `problems` has the same as lines."""
 
@@ -319,6 +335,8 @@ class BaseStatus(TypedDict):
     warnings: list[Finding]
     unknown: list[Finding]
     problems: list[str]
+    commands: list[Finding]
+    mutes: list[Mute]
 
 
 class AppStatus(BaseStatus):

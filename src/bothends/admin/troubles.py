@@ -3,7 +3,8 @@ markers."""
 
 from collections.abc import Collection, Sequence
 
-from bothends.admin.status_types import TroubleStatus
+from bothends.admin.status_types import Finding, TroubleStatus
+from bothends.errors import hint
 from bothends.stores.consumers import WORKER_GONE_S
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import start_markers
@@ -22,6 +23,19 @@ STARTS_MIN = 3
 
 def as_json(trouble: HealthProblem) -> TroubleStatus:
     return {"kind": trouble.kind, "what": trouble.what, "fix": trouble.fix}
+
+
+def as_finding(problem: HealthProblem) -> Finding:
+    """Returns a problem's JSON form. Commands in ``fix`` are rewritten to the form in which the user's project runs them."""
+    return {
+        "where": problem.where,
+        "what": problem.what,
+        "fix": hint(problem.fix),
+        "kind": problem.kind,
+        "since_s": problem.since_s,
+        "owner": problem.owner,
+        "runbook": problem.runbook,
+    }
 
 
 def present(noted: Sequence[StoredHealthProblem], places: Collection[str], seen_age_s: float | None) -> list[TroubleStatus]:

@@ -9,10 +9,11 @@ from datetime import datetime
 import typer
 
 from bothends.admin.console import console
-from bothends.admin.health import findings
+from bothends.admin.problems import ProblemWatch
 from bothends.admin.running import longest_first, runs, which
 from bothends.admin.status import read
 from bothends.admin.status_types import AppStatus, ConsumerStatus, JobStatus, OutboxStatus, Run
+from bothends.admin.troubles import as_finding
 from bothends.base.config.resolving import app_name, shown, unknown_variables
 from bothends.cli.dead import ConsumerOption, Limit
 from bothends.cli.limits import describe_wait
@@ -22,7 +23,6 @@ from bothends.compat import json_fields
 from bothends.core.display import amount, size
 from bothends.core.sources import POLLING_IS_NORMAL, is_normal_reason, shown_reason
 from bothends.features.outages.status_hooks import describe_outage
-from bothends.features.requests.operations import command_findings
 from bothends.features.wiring import status_hooks
 from bothends.service.application import load
 
@@ -261,18 +261,16 @@ def _drained(left: float | None, set_aside: int) -> str:
 def health(app: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
     """Show the problems that need attention now.
 
-    Each problem is shown with its fix. Exits with status 1 if there are any problems.
+    Each problem is shown with its fix. Exits with status 1 if there are any problems that are not muted.
     """
     with console(app or app_option) as app_console:
         numbers = read(app_console, service, status_hooks())
-        unreachable = {outbox["name"] for outbox in numbers["outboxes"] if "error" in outbox}
+        found = ProblemWatch(app_console.app, status_hooks(), service).look(numbers)
         sources = {declared.source for declared in app_console.app.chosen(None)}
-        problems = [
-            finding._replace(fix=copyable(finding.fix, app or app_option, sources))
-            for finding in findings(numbers, status_hooks()) + command_findings(app_console, service, unreachable)
-        ]
+    problems = [finding._replace(fix=copyable(finding.fix, app or app_option, sources)) for finding in found.findings]
+    warnings = list(map(as_finding, found.warnings))
     if json:
-        as_json({"ok": not problems, "findings": [problem.as_json() for problem in problems], "warnings": numbers["warnings"]})
+        as_json({"ok": not problems, "findings": list(map(as_finding, problems)), "warnings": warnings, "muted": found.muted})
     else:
         for problem in problems:
             since = "" if problem.since_s is None else f"problem began {duration(problem.since_s)} ago"
@@ -283,7 +281,10 @@ def health(app: AppArgument = None, app_option: AppOption = None, service: Servi
             )
         if not problems:
             say("healthy")
-        _note_warnings(numbers, app or app_option)
+        _note_warnings({**numbers, "warnings": warnings}, app or app_option)
+        for mute in found.muted:
+            hidden = "; ".join(problem["what"] for problem in mute["problems"]) or "no such problem at present"
+            note(f"{mute['where']}: {mute['kind']} is muted until {mute['until']} by {mute['by']} ({mute['note']}): {hidden}")
     raise typer.Exit(1 if problems else 0)
 
 

@@ -72,10 +72,16 @@ def status_hooks() -> StatusHooks:
     from bothends.features.limits.status_hooks import LimitStatusHooks
     from bothends.features.lost_events.status_hooks import VerificationStatusHooks
     from bothends.features.outages.status_hooks import OutageStatusHooks
+    from bothends.features.requests.operations import RequestStatusHooks
     from bothends.features.sagas.status_hooks import SagaStatusHooks
 
     return CompositeStatusHooks(
-        PeriodicJobStatusHooks(), OutageStatusHooks(), VerificationStatusHooks(), SagaStatusHooks(), LimitStatusHooks()
+        PeriodicJobStatusHooks(),
+        OutageStatusHooks(),
+        VerificationStatusHooks(),
+        SagaStatusHooks(),
+        RequestStatusHooks(),
+        LimitStatusHooks(),
     )
 
 

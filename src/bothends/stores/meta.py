@@ -47,6 +47,8 @@ TROUBLE: Final = "trouble:"
 """Followed by a hash of place and reporter. The timestamped row describes a problem that stops a worker or relay."""
 WARNING: Final = "warning:"
 """Followed by ``KIND:PLACE``. The row describes a fault that stops no message, and its timestamp is when the warning ends."""
+MUTE: Final = "mute:"
+"""Followed by a hash of a problem's kind and place. The timestamped row says until when an operator has muted the problem."""
 RECEIPT: Final = "receipt:"
 """Followed by ``RELAY:HISTORY``. The timestamped row names the last record that the broker has confirmed to that relay."""
 NOTICE: Final = "notice:"
@@ -79,7 +81,7 @@ if they read bands of priority, and the types whose handler they were the first 
 report; for an ignored type, workers after 0.4.0 store when they last ignored it."""
 UNREADABLE_ROW_FIX = "find the program that wrote the row; then restore the row from a backup, or delete it"
 
-_Seconds = Annotated[float, msgspec.Meta(ge=0, le=TIME_MAX)]
+Seconds = Annotated[float, msgspec.Meta(ge=0, le=TIME_MAX)]
 
 
 def carried_over_row(consumer: int) -> str:
@@ -143,10 +145,10 @@ class EventRetentionFields(msgspec.Struct, array_like=True):
     """The leading fields of the JSON array in the ``meta`` row ``keep:SOURCE``, which says how long published events are
     kept."""
 
-    seconds: _Seconds
+    seconds: Seconds
     on: bool
-    whole_since: _Seconds = 0.0
-    declared_at: _Seconds = 0.0
+    whole_since: Seconds = 0.0
+    declared_at: Seconds = 0.0
 
 
 class ServiceRetentionFields(msgspec.Struct, array_like=True):
@@ -155,8 +157,8 @@ class ServiceRetentionFields(msgspec.Struct, array_like=True):
 
     service: str
     source: str
-    history_s: _Seconds
-    given_ids_s: _Seconds
+    history_s: Seconds
+    given_ids_s: Seconds
 
 
 def parsed(value: str, kind: Any) -> Any:

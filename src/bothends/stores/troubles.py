@@ -33,11 +33,22 @@ RENEW_S = 10.0
 
 
 class HealthProblem(NamedTuple):
-    """A problem that keeps a worker or relay from its work, with a description and a fix. The texts never quote a message."""
+    """A problem with its fix, whether it becomes a finding, a warning or an alert. Workers and relays store only the first
+    three fields, and their texts never quote a message."""
 
     kind: str
+    """A name from ``admin/problem_kinds.py``, which stays the same while the numbers in ``what`` change."""
     what: str
     fix: str
+    since_s: float | None = None
+    """How many seconds ago the problem began, if that is known."""
+    subject: str = ""
+    """Gives the problem an alert of its own. Without a subject, the problems of one kind and place share an alert."""
+    where: str = ""
+    owner: str = ""
+    runbook: str = ""
+    after_s: float | None = None
+    """If set, the problem counts only after repeated readings have shown it for this many seconds. It then alerts at once."""
 
 
 class StoredHealthProblem(NamedTuple):
@@ -59,7 +70,7 @@ def safe_error_text(error: object) -> str:
 
 def note(texts: SqlBuilder, place: str, reporter: str, trouble: HealthProblem) -> Steps[None]:
     """Stores a worker's or relay's problem with the database's time, replacing the reporter's last one for this ``place``."""
-    yield from dated_rows.write(texts, _row(place, reporter), [place, reporter, *trouble])
+    yield from dated_rows.write(texts, _row(place, reporter), [place, reporter, trouble.kind, trouble.what, trouble.fix])
 
 
 def noted(texts: SqlBuilder) -> Steps[list[StoredHealthProblem]]:

@@ -23,7 +23,7 @@ def note(texts: SqlBuilder, place: str, warning: HealthProblem, lasts_s: float) 
         update="value = excluded.value",
         name=_row(place, warning.kind),
         lasts_s=float(lasts_s),
-        value=json.dumps([place, *warning]),
+        value=json.dumps([place, warning.kind, warning.what, warning.fix]),
     )
 
 

@@ -13,6 +13,7 @@ from bothends.admin.status_types import (
     Finding,
     ForecastStatus,
     LoopStatus,
+    MuteWithProblems,
     OutboxStatus,
     Run,
     UnreadableOutboxStatus,
@@ -41,6 +42,8 @@ class Done(TypedDict):
 class Health(TypedDict):
     ok: bool
     findings: list[Finding]
+    warnings: list[Finding]
+    muted: list[MuteWithProblems]
 
 
 class Cause(TypedDict):
@@ -88,6 +91,8 @@ class Consumer(ConsumerStatus):
     """A consumer or job, as in `bothends status`. `lag_per_s` is the growth rate of its lag, or null if that is unknown."""
 
     lag_per_s: float | None
+    findings: list[Finding]
+    warnings: list[Finding]
 
 
 class Consumers(TypedDict):
@@ -104,6 +109,7 @@ class ConsumerDetails(Consumer):
 class _StatusWithTrends(BaseStatus):
     consumers: list[Consumer]
     findings: list[Finding]
+    muted: list[MuteWithProblems]
     forecasts: list[ForecastStatus]
     totals: dict[str, int | None]
     curves: dict[str, list[tuple[float, int]]]

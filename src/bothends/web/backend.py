@@ -20,12 +20,12 @@ from starlette.exceptions import HTTPException
 from bothends.admin import forecasting, status
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.dead_letters import owners
-from bothends.admin.health import findings
 from bothends.admin.metrics import DatabaseMetrics
+from bothends.admin.problems import ProblemWatch
 from bothends.admin.status_types import ConsumerStatus
+from bothends.admin.troubles import as_finding
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.errors import OperatorTargetNotFound
-from bothends.features.requests.operations import command_findings
 from bothends.features.wiring import status_hooks
 from bothends.service.application import LoadedApplication
 from bothends.web.access import User
@@ -51,7 +51,7 @@ class DashboardBackend:
         self._capacity = threading.Semaphore(_WAITING_MAX)
         self._idle: deque[AdminSession] = deque()
         self._reading = threading.Lock()
-        self._history = forecasting.StatusHistory()
+        self._watch = cache(lambda: ProblemWatch(app(), status_hooks(), clock=clock))
         self._changes = 0
         self._read: tuple[float, int, StatusWithTrends] | None = None
         self._menu: tuple[StatusWithTrends, frozenset[str]] | None = None
@@ -93,20 +93,27 @@ class DashboardBackend:
     def _status(self, console: AdminSession) -> StatusWithTrends:
         numbers = status.read(console, None, status_hooks())
         away = {outbox["name"] for outbox in numbers["outboxes"] if "error" in outbox}
-        self._history.add(self._clock(), numbers)
+        problems = self._watch().look(numbers)
+        history = self._watch().history
+        findings, warnings = list(map(as_finding, problems.findings)), list(map(as_finding, problems.warnings))
         totals = forecasting.totals(numbers)
         return {
             **numbers,
             "consumers": [
-                {**consumer, "lag_per_s": self._history.growth_per_s("lag", consumer["consumer"])}
+                {
+                    **consumer,
+                    "lag_per_s": history.growth_per_s("lag", consumer["consumer"]),
+                    "findings": [finding for finding in findings if finding["where"] == consumer["consumer"]],
+                    "warnings": [warning for warning in warnings if warning["where"] == consumer["consumer"]],
+                }
                 for consumer in numbers["consumers"]
             ],
-            "findings": [
-                finding.as_json() for finding in findings(numbers, status_hooks()) + command_findings(console, None, away)
-            ],
-            "forecasts": [forecast.as_json() for forecast in forecasting.forecasts(console, numbers, self._history)],
+            "findings": findings,
+            "warnings": warnings,
+            "muted": problems.muted,
+            "forecasts": [forecast.as_json() for forecast in forecasting.forecasts(console, numbers, history)],
             "totals": totals | {"missing": None if away else count_missing(numbers["consumers"])},
-            "curves": {name: self._history.curve(name) for name in totals},
+            "curves": {name: history.curve(name) for name in totals},
         }
 
     def unused_pages(self, console: AdminSession, numbers: StatusWithTrends) -> frozenset[str]:

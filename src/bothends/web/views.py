@@ -44,8 +44,13 @@ def status(visit: DashboardRequestContext, _: inputs.Input) -> Data:
 
 def health(visit: DashboardRequestContext, _: inputs.Input) -> answers.Health:
     """The problems that need attention now, each with its fix."""
-    findings = visit.status()["findings"]
-    return {"ok": not findings, "findings": findings}
+    numbers = visit.status()
+    return {
+        "ok": not numbers["findings"],
+        "findings": numbers["findings"],
+        "warnings": numbers["warnings"],
+        "muted": numbers["muted"],
+    }
 
 
 def causes(visit: DashboardRequestContext, asked: inputs.DashboardListInput) -> Data:
@@ -406,4 +411,4 @@ def settings(visit: DashboardRequestContext, _: inputs.Input) -> Data:
 
 def metrics(visit: DashboardRequestContext, _: inputs.Input) -> Data:
     """The database and broker metrics in Prometheus format, as `bothends metrics` serves them."""
-    return {"text": visit.backend.metrics().text()}
+    return {"text": visit.backend.metrics().text(with_alerts=True)}

@@ -12,6 +12,7 @@ from urllib.parse import quote
 import pytest
 import yaml
 
+from bothends.admin.problem_kinds import KINDS, ProblemKind
 from bothends.telemetry.metrics import OF_DATABASES, OF_PROCESSES
 from tests.cli.test_processes import APP, Project
 from tests.docs.metrics import reference
@@ -42,29 +43,13 @@ OF_MANIFESTS = {
     if block.file == "scaler.yaml"
 ]
 METRICS = OF_DATABASES | OF_PROCESSES
-HEALTHY = dict.fromkeys(METRICS, 0) | dict.fromkeys(
+HEALTHY = dict.fromkeys(METRICS.keys() - {"alerts_firing"}, 0) | dict.fromkeys(
     ("database_up", "broker_up", "relays_alive", "consumer_info", "consumer_alive", "process_live"), 1
 )
 TROUBLE = {
     "GaugesMissing": {"database_up": "_"},
-    "DatabaseAway": {"database_up": 0},
-    "BrokerAway": {"broker_up": 0},
-    "NoRelay": {"outbox_pending": 1, "relays_alive": 0},
-    "RelayTrouble": {"outbox_troubles": 1},
-    "ConsumerTrouble": {"consumer_troubles": 1},
-    "OutboxStalled": {"outbox_oldest_age_seconds": 61},
-    "OutboxDead": {"outbox_dead": 1},
+    "Critical": {"alerts_firing": 1},
     "LogRetained": {"outbox_retained_bytes": 10**9},
-    "NoWorker": {"consumer_work": 1, "consumer_alive": 0},
-    "ConsumerBehind": {"consumer_lag": 5, "consumer_drain_seconds": 901},
-    "DeadLetters": {"dead_letters": 1},
-    "DeadLetterOld": {"dead_letter_oldest_age_seconds": 90_000},
-    "EventsMissing": {"events_missing": 1},
-    "ManifestsMissing": {"manifests_missing": 1},
-    "NotVerified": {"verification_stalled": 1},
-    "ParkingFull": {"parked_full": 1},
-    "SystemUnavailable": {"outage_age_seconds": 301},
-    "JobLate": {"job_late_seconds": 301},
     "LoopStuck": {"process_live": 0},
     "Restarting": {"process_restarts_total": "0+1"},
 }
@@ -100,13 +85,35 @@ def _case(changed: dict[str, object], query: str, wanted: dict[str, float]) -> d
     }
 
 
+def _case_of_every_kind() -> dict[str, object]:
+    """Each kind fires once for a consumer and once for an outbox, although two processes report it. One kind is not listed."""
+    kinds = [*(kind for kind in KINDS if kind.alert != "never"), ProblemKind("of_a_later_release", "")]
+    series = ['bothends_consumer_info{consumer="shop.x",owner="team",runbook="wiki",']
+    wanted = []
+    for kind in kinds:
+        for where, routing in (("shop.x", ',consumer="shop.x",owner="team",runbook="wiki"'), ("outbox shop", "")):
+            labels = f'kind="{kind.name}",where="{where}"'
+            series.append(f"bothends_alerts_firing{{{labels},")
+            wanted.append(f'{{{labels},severity="{"critical" if kind.critical else "warning"}"{routing}}}')
+    return {
+        "interval": "1m",
+        "input_series": [{"series": f'{name}instance="{n}"}}', "values": "1"} for name in series for n in (1, 2)],
+        "promql_expr_test": [
+            {
+                "expr": "sum without (alertname, alertstate) (ALERTS{alertstate='firing'})",
+                "eval_time": "0m",
+                "exp_samples": [{"labels": labels, "value": 1} for labels in wanted],
+            }
+        ],
+    }
+
+
 @pytest.mark.needs("prometheus")
 def test_each_alert_fires_for_its_trouble_alone_and_the_scaler_keeps_its_limit(tmp_path: Path) -> None:
-    assert TROUBLE.keys() == RULES.keys()
+    assert {*TROUBLE, "Warning"} == RULES.keys()
     firing = 'max by (alertname) (ALERTS{alertstate="firing"})'
     cases = [_case(changed, firing, {f'{{alertname="Bothends{name}"}}': 1}) for name, changed in TROUBLE.items()]
-    cases.append(_case({"dead_letters": 3, "dead_letters_on_hold": 3, "consumer_alive": 0, "outbox_pending": 9}, firing, {}))
-    cases.append(_case({"dead_letters": 1}, "sum by (owner) (ALERTS)", {'{owner="shop.x"}': 1}))
+    cases += [_case({}, firing, {}), _case_of_every_kind()]
     for work, useful, workers in ((0, 0, 0), (1, 1, 1), (2500, 12, 3), (50_000, 1, 1)):
         cases.append(_case({"consumer_work": work, "consumer_useful_workers": useful}, SCALER, {"{}": workers}))
     cases += [_case({metric: 7}, PANELS[title], {'{consumer="shop.x"}': 7}) for title, metric in OF_MANIFESTS.items()]
@@ -166,11 +173,11 @@ def test_a_backlog_is_counted_once_however_many_processes_live(project: Project)
         project.start(*command, "--metrics-port", "0", BOTHENDS_CREATE_TOPICS="false")
         for command in (["relay"], ["relay"], ["run", "--consumers", "audit"])
     ]
-    readers = [project.start("metrics", "--port", "0") for _ in range(4)]
+    readers = [project.start("metrics", "--port", "0", BOTHENDS_ALERT_AFTER_S="0") for _ in range(4)]
     with prometheus(project.folder, [address(one) for one in relays + readers]) as ask:
 
         def reads(wanted: dict[str, float]) -> None:
-            wanted = {**wanted, PANELS["Events waiting"]: 120, PANELS["Lag"]: 120, RULES["NoWorker"]: 120, SCALER: 1}
+            wanted = {**wanted, PANELS["Events waiting"]: 120, PANELS["Lag"]: 120, SCALER: 1}
             until(
                 lambda: all(ask(query) == [value] for query, value in wanted.items()),
                 said=lambda: {query: ask(query) for query in wanted},
@@ -180,6 +187,7 @@ def test_a_backlog_is_counted_once_however_many_processes_live(project: Project)
             return {title for title, query in PANELS.items() if not ask(query)}
 
         reads({"sum(up)": 7, PANELS["Relays alive"]: 3, "count(bothends_outbox_pending)": 4})
+        until(lambda: ask(f'({RULES["Critical"]}) and on (kind) bothends_alerts_firing{{kind="no_worker"}}') == [1])
         until(lambda: empty() == OF_MANIFESTS.keys(), said=empty)
         for rule in RULES.values():
             ask(rule)
@@ -188,4 +196,4 @@ def test_a_backlog_is_counted_once_however_many_processes_live(project: Project)
         reads({"count(bothends_outbox_pending)": 2})
         for relay in relays:
             relay.stop()
-        reads({RULES["NoRelay"]: 120})
+        reads({PANELS["Relays alive"]: 0})

@@ -1,7 +1,7 @@
 """Adds the progress of a scheduled job to the status, with the findings that follow."""
 
 from bothends.admin.console import AdminDatabase
-from bothends.admin.hooks import ConsumerProblem, StatusHooks
+from bothends.admin.hooks import StatusHooks
 from bothends.admin.status_types import ConsumerStatus, JobStatus, OptionalFields
 from bothends.core.schedule import LATE_S, JobSchedule
 from bothends.features.jobs.planning import schedule_in_force
@@ -11,6 +11,7 @@ from bothends.stores.consumers import by_name, recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_counts
 from bothends.stores.steps import Steps
+from bothends.stores.troubles import HealthProblem
 
 
 class PeriodicJobStatusHooks(StatusHooks):
@@ -19,23 +20,23 @@ class PeriodicJobStatusHooks(StatusHooks):
             return {}
         return {"job": database.ask(job_status(database.store.admin, name, declared.schedule))}
 
-    def problems(self, consumer: ConsumerStatus) -> list[ConsumerProblem]:
+    def problems(self, consumer: ConsumerStatus) -> list[HealthProblem]:
         """Finds a job that does not run at its planned times."""
         if (job := consumer.get("job")) is None:
             return []
         if not consumer["worker_alive"]:
             what = f"no worker runs this job, which is due at {job['next']}"
             fix = "start `bothends work`"
-            return [ConsumerProblem(what, fix, "no_worker", consumer["worker_seen_age_s"], position="first")]
+            return [HealthProblem("no_worker", what, fix, consumer["worker_seen_age_s"])]
         if job["clock_back_s"] > LATE_S:
             what = f"the database's clock went back, so the job waits until {job['next']}"
             fix = "correct the clock; if the clock is already correct, wait, or give the job a new name"
-            return [ConsumerProblem(what, fix, "clock_back", None, position="first")]
+            return [HealthProblem("clock_back", what, fix)]
         if job["late_s"] > LATE_S and not consumer["paused"]:
             why = f": the run of {job['open']} has not finished" if job["open"] else ""
             what = f"the job is {job['late_s']} s late{why}"
             fix = "see `bothends status` and the worker's log"
-            return [ConsumerProblem(what, fix, "job_late", job["late_s"], position="first")]
+            return [HealthProblem("job_late", what, fix, job["late_s"])]
         return []
 
 

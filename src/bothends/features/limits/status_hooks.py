@@ -3,10 +3,11 @@
 from collections.abc import Sequence
 
 from bothends.admin.console import AdminDatabase, AdminSession
-from bothends.admin.hooks import ConsumerProblem, StatusHooks
+from bothends.admin.hooks import StatusHooks
 from bothends.admin.status_types import ConsumerStatus
 from bothends.core.display import amount
 from bothends.features.limits.operations import read_waits
+from bothends.stores.troubles import HealthProblem
 from bothends.telemetry.metrics import Series
 
 
@@ -18,18 +19,17 @@ class LimitStatusHooks(StatusHooks):
                 if (status := waiting.get(database.renamed.get(row.name, row.name))) is not None:
                     status["limits"] = database.ask(read_waits(database.store.admin, row.id, status["consumer"], declared))
 
-    def problems(self, consumer: ConsumerStatus) -> list[ConsumerProblem]:
+    def problems(self, consumer: ConsumerStatus) -> list[HealthProblem]:
         """Returns a problem for each limit whose wait queue makes no progress; waiting alone is not a problem. Returns none for
         a consumer without a live worker, which has a finding of its own."""
         return [
-            ConsumerProblem(
+            HealthProblem(
+                "limit_stuck",
                 f"{amount(wait['keys'], 'key waits', 'keys wait')} for the limit {wait['limit']}, and a handler call is "
                 "overdue",
                 "make sure that its workers run a release that supports limits, and check in `bothends running` whether they "
                 "are all busy",
-                "limit_stuck",
                 wait["stuck_s"],
-                position="after_stall",
             )
             for wait in consumer.get("limits", ())
             if wait["stuck_s"] is not None and consumer["worker_alive"]

@@ -7,7 +7,6 @@ from operator import itemgetter
 from typing import TypedDict
 
 from bothends.admin.console import AdminSession
-from bothends.admin.hooks import ConsumerProblem
 from bothends.admin.status_types import Comparison, ConsumerStatus
 from bothends.base.codecs import manifests
 from bothends.core.display import amount
@@ -173,11 +172,11 @@ def unheard(admin: AdminSteps, consumer: ConsumerStatus, sent: Iterable[Manifest
     ]
 
 
-def problems(status: ConsumerStatus) -> list[ConsumerProblem]:
+def problems(status: ConsumerStatus) -> list[HealthProblem]:
     """Returns the problems that a consumer's verification status shows: missing events, missing manifests, and stalled
     verification."""
     name = status["consumer"]
-    results = list[ConsumerProblem]()
+    results = list[HealthProblem]()
     for row in status["verified"]:
         of = f"of {row['source']} in topic {row['topic']}"
         subject = f"{row['topic']}/{row['source']}"
@@ -195,11 +194,11 @@ def problems(status: ConsumerStatus) -> list[ConsumerProblem]:
             counted = f"{amount(row['missing'], 'event')} {of} {'is' if row['missing'] == 1 else 'are'} {state}"
             what = f"{counted}, the first published at {row['missing_since']}{once}"
             fix = f"{repair}; `bothends missing list --consumer {name}` lists them"
-            results.append(ConsumerProblem(what, fix, "events_missing", row["missing_age_s"], subject))
+            results.append(HealthProblem("events_missing", what, fix, row["missing_age_s"], subject))
         if row["manifests_missing"]:
             what = f"{amount(row['manifests_missing'], 'manifest')} {of} never arrived, so events may be lost"
             fix = f"{location}: `{row['repair']}`"
-            results.append(ConsumerProblem(what, fix, "manifests_missing", row["age_s"], subject))
+            results.append(HealthProblem("manifests_missing", what, fix, row["age_s"], subject))
         if row["ended"] or not status["worker_alive"]:
             continue
         otherwise = (
@@ -209,11 +208,11 @@ def problems(status: ConsumerStatus) -> list[ConsumerProblem]:
         if row["silent_s"] > SILENT_S:
             what = f"no manifest {of} has arrived for {row['silent_s'] / 60:.0f} min, so its events may be lost too"
             fix = f"see `bothends health` {location}; {otherwise}"
-            results.append(ConsumerProblem(what, fix, "not_verified", row["silent_s"], subject))
+            results.append(HealthProblem("not_verified", what, fix, row["silent_s"], subject))
         elif row["checked_age_s"] > SILENT_S and min(status["start_ages_s"], default=SILENT_S) >= SILENT_S / 10:
             what = f"no worker has compared the events {of} for {row['checked_age_s'] / 60:.0f} min"
             fix = f"see `not_verified` in a worker's log, and `bothends topics check`; {otherwise}"
-            results.append(ConsumerProblem(what, fix, "not_verified", row["checked_age_s"], subject))
+            results.append(HealthProblem("not_verified", what, fix, row["checked_age_s"], subject))
     return results
 
 

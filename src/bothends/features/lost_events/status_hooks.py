@@ -4,13 +4,14 @@ from collections.abc import Sequence
 
 from bothends.admin import troubles
 from bothends.admin.console import AdminDatabase, AdminSession
-from bothends.admin.hooks import ConsumerProblem, StatusHooks
+from bothends.admin.hooks import StatusHooks
 from bothends.admin.status_types import ConsumerStatus, LostTopic
 from bothends.errors import BothendsError
 from bothends.features.lost_events import missing_events
 from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
 from bothends.stores.lost_events import kept_events
+from bothends.stores.troubles import HealthProblem
 from bothends.telemetry.metrics import Series
 
 
@@ -52,7 +53,7 @@ class VerificationStatusHooks(StatusHooks):
             return {"manifests": str(error)}
         return {}
 
-    def problems(self, consumer: ConsumerStatus) -> list[ConsumerProblem]:
+    def problems(self, consumer: ConsumerStatus) -> list[HealthProblem]:
         return missing_events.problems(consumer)
 
     def gauges(self, consumer: ConsumerStatus) -> dict[Series, float]:

@@ -1,8 +1,9 @@
 """Reports the unavailable external systems for which a consumer's handlers wait."""
 
-from bothends.admin.hooks import ConsumerProblem, StatusHooks
+from bothends.admin.hooks import StatusHooks
 from bothends.admin.status_types import ConsumerStatus
 from bothends.stores.outages.outage_rows import BLIP_S, OutageStatus
+from bothends.stores.troubles import HealthProblem
 from bothends.telemetry.metrics import Series
 
 
@@ -18,7 +19,7 @@ def describe_outage(outage: OutageStatus) -> str:
 
 
 class OutageStatusHooks(StatusHooks):
-    def problems(self, consumer: ConsumerStatus) -> list[ConsumerProblem]:
+    def problems(self, consumer: ConsumerStatus) -> list[HealthProblem]:
         """Returns a problem for each outage for which the consumer's messages wait. A circuit can stay open after its messages
         were withdrawn, dropped or cancelled; it is not reported then."""
         name = consumer["consumer"]
@@ -28,7 +29,7 @@ class OutageStatusHooks(StatusHooks):
                 fix = "check whether that system is up; the error is in the workers' log, and "
                 fix += f"`bothends keys list --consumer {name}` shows what is waiting"
                 fix += f". `bothends consumers resume {name}` retries immediately" if outage["state"] == "probing" else ""
-                problems.append(ConsumerProblem(describe_outage(outage), fix, "system_unavailable", outage["age_s"]))
+                problems.append(HealthProblem("system_unavailable", describe_outage(outage), fix, outage["age_s"]))
         return problems
 
     def gauges(self, consumer: ConsumerStatus) -> dict[Series, float]:

@@ -1,9 +1,10 @@
 """Shows the requests that services have sent, and finds commands that no consumer receives."""
 
+from collections.abc import Collection
 from typing import Any
 
 from bothends.admin.console import AdminSession
-from bothends.admin.health import HealthFinding
+from bothends.admin.hooks import StatusHooks
 from bothends.admin.topics import known_events
 from bothends.base.codecs.requests import FAILED
 from bothends.base.codecs.stored_values import split_mark
@@ -12,6 +13,7 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.requests.request_rows import RequestReplyRow, count_unanswered, latest_requests
 from bothends.stores.steps import Steps
+from bothends.stores.troubles import HealthProblem
 
 _OVERDUE_S, _RECENT_S = 60.0, 3_600.0
 
@@ -42,36 +44,39 @@ def _describe_state(row: RequestReplyRow) -> str:
     return "failed" if row.reply_type == FAILED else "answered"
 
 
-def command_findings(console: AdminSession, service: str | None, unreachable: set[str]) -> list[HealthFinding]:
-    """Finds commands without a receiver in the application, and requests of the last hour that got no reply at all. Skips the
-    databases of the services in ``unreachable``."""
-    app = console.app
-    received = {type for consumer in app.declared() for type in consumer.handlers}
-    known = {event.type: event for chosen in app.chosen(service) for event in known_events(chosen) if event.command}
-    findings = [
-        HealthFinding(
-            f"command {type}",
-            "no consumer receives it, so it is never carried out",
-            "register a handler; if another application has one, name its service in @command(..., receiver=...)",
-        )
-        for type, event in known.items()
-        if type not in received and (event.receiver is None or event.receiver in app.settings)
-    ]
-    for chosen in app.chosen(service):
-        if chosen.replies is not None and chosen.name not in unreachable:
-            database = console.database(chosen)
-            findings += database.ask(_unanswered(database.store.admin, chosen.source))
-    return findings
+class RequestStatusHooks(StatusHooks):
+    def command_problems(self, console: AdminSession, service: str | None, unreachable: Collection[str]) -> list[HealthProblem]:
+        """Finds commands without a receiver in the application, and requests of the last hour that got no reply at all. Skips
+        the databases of the services in ``unreachable``."""
+        app = console.app
+        received = {type for consumer in app.declared() for type in consumer.handlers}
+        known = {event.type: event for chosen in app.chosen(service) for event in known_events(chosen) if event.command}
+        findings = [
+            HealthProblem(
+                "other",
+                "no consumer receives it, so it is never carried out",
+                "register a handler; if another application has one, name its service in @command(..., receiver=...)",
+                where=f"command {type}",
+            )
+            for type, event in known.items()
+            if type not in received and (event.receiver is None or event.receiver in app.settings)
+        ]
+        for chosen in app.chosen(service):
+            if chosen.replies is not None and chosen.name not in unreachable:
+                database = console.database(chosen)
+                findings += database.ask(_unanswered(database.store.admin, chosen.source))
+        return findings
 
 
-def _unanswered(admin: AdminSteps, source: str) -> Steps[list[HealthFinding]]:
+def _unanswered(admin: AdminSteps, source: str) -> Steps[list[HealthProblem]]:
     counts = yield from count_unanswered(admin, source, recent_s=_RECENT_S, overdue_s=_OVERDUE_S)
     stopped = sum(counts.values()) >= COUNT_MAX
     return [
-        HealthFinding(
-            f"command {type}",
+        HealthProblem(
+            "other",
             f"{amount(at_least(count, stopped), 'request')} of {source} got no reply in the last hour",
             "make sure that its receiver has a handler, a worker and a relay; `bothends requests list` shows the latest",
+            where=f"command {type}",
         )
         for type, count in counts.items()
     ]

@@ -1,13 +1,14 @@
 """Adds a saga's open and stuck instances to the status, with the findings and gauges that follow."""
 
 from bothends.admin.console import AdminDatabase
-from bothends.admin.hooks import ConsumerProblem, StatusHooks
+from bothends.admin.hooks import StatusHooks
 from bothends.admin.status_types import ConsumerStatus
 from bothends.core.command_texts import argument
 from bothends.core.display import amount
 from bothends.service import Consumer
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.sagas import operations
+from bothends.stores.troubles import HealthProblem
 from bothends.telemetry.metrics import Series
 
 _TROUBLES = {
@@ -54,7 +55,7 @@ class SagaStatusHooks(StatusHooks):
         if (count := database.ask(operations.count_open(admin, row.id))) or declared is not None:
             consumer["saga"] = {"open": count, "stuck": database.ask(operations.count_troubles(admin, row.id))}
 
-    def problems(self, consumer: ConsumerStatus) -> list[ConsumerProblem]:
+    def problems(self, consumer: ConsumerStatus) -> list[HealthProblem]:
         if "saga" not in consumer:
             return []
         listing = f"`bothends sagas list {argument(consumer['consumer'])} --stuck` lists them"
@@ -62,7 +63,7 @@ class SagaStatusHooks(StatusHooks):
         for trouble, count in consumer["saga"]["stuck"].items():
             what, fix = _TROUBLES.get(trouble, (trouble, "run this command with the newest release"))
             kind = "saga_overdue" if trouble == "overdue" else "saga_stuck"
-            problems.append(ConsumerProblem(f"in {amount(count, 'instance')} {what}", f"{listing}; {fix}", kind, None, trouble))
+            problems.append(HealthProblem(kind, f"in {amount(count, 'instance')} {what}", f"{listing}; {fix}", subject=trouble))
         return problems
 
     def gauges(self, consumer: ConsumerStatus) -> dict[Series, float]:
