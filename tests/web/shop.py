@@ -22,6 +22,7 @@ from bothends.admin import dead_letters
 from bothends.base.system.processes import this_process
 from bothends.brokers import open_broker
 from bothends.core.limits import AppliedLimit
+from bothends.core.retry_causes import RetryCause, history_with_cause
 from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.engine.repairs import redrive_jobs
 from bothends.engine.repairs.audit import AuditActor
@@ -137,6 +138,7 @@ class Shop:
             shelf.block(key, state)
             for id_ in ids:
                 shelf.parked(id_, key)
+        self.fail("p2", "tenant-7")
         shelf.outbox(2)
         shelf.held(1, "dead")
         shelf.relay("relay-1", left_s=3600)
@@ -145,6 +147,12 @@ class Shop:
         self.loss("lost1")
         self.delayed(-1, "later1", b"k1")
         self.delayed(-2, "later2", b"k9")
+
+    def fail(self, id_: str, value: str) -> None:
+        """Stores a failure with this value of ``by`` for a parked message."""
+        history = history_with_cause(json.dumps([{"error": "no", "traceback": TRACEBACK}]), RetryCause("8f31c0de", value))
+        query = "update {s}.parked set error = 'ValueError: no', history = :history where id = :id"
+        self.shelf.sql(query, id=id_, history=history)
 
     def delayed(self, seq: int, id_: str, key: bytes | None, *, source: str = "inventory", due_in_s: float = 86_400) -> None:
         self.shelf.sql(
@@ -276,6 +284,7 @@ class Shop:
             "probe, probes, pace) select id, :t, 1, 'open', :t, :t, {unix}, {unix}, 1, 0, '', '', 0, 0 from {s}.consumers",
             t=EVIL,
         )
+        self.fail("p2", EVIL)
         self.run(EVIL, StartMarkerCallInfo(EVIL, EVIL, EVIL, EVIL.encode(), 2), worker=EVIL)
         self.values |= {"consumer": STOCK + EVIL, "key": EVIL, "q": EVIL, "event_id": EVIL, "event_ids": ["lost1", EVIL]}
 
@@ -287,6 +296,7 @@ class Shop:
         """Returns values with which the route works."""
         values = self.values | (self.of_resend if route.path.endswith("/resend") else {})
         values |= {"name": "warehouse", "running": 3} if "/limits/" in route.path else {}
+        values |= {"seen": 0} if route.path.endswith("/keys/retry") else {}
         return {
             name: values[name] for name in route.takes.__struct_fields__ if name in values and f"{{{name}}}" not in route.path
         }

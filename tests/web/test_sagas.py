@@ -75,3 +75,15 @@ def test_each_listed_instance_has_a_redacted_page(travel):
         assert MARKUP not in page
     for query, code in (("trips&key=%00", 404), ("trips&key=base64:/w==", 404), ("trips&key=base64:!", 400), ("no&key=a", 400)):
         assert travel.get(f"/sagas/instance?saga={query}").status_code == code
+
+
+def test_ended_instances_are_listed_page_by_page(travel, world):
+    world.add(Wanted("newer", "x"))
+    world.answer(Book("x"), Booked())
+    [first] = ask(travel, show="finished", limit=1)["sagas"]
+    [second] = ask(travel, show="finished", limit=1, after=first["next"])["sagas"]
+    assert ([one["key"] for one in first["instances"] + second["instances"]], second["next"]) == (["newer", "done"], None)
+    assert [one["status"] for one in ask(travel, show="aborted", until="1h")["sagas"][0]["instances"]] == ["undoing"]
+    assert "No instance has aborted in this period" in travel.get("/sagas?show=aborted&since=1h").text
+    for query in ("since=1h", "show=aborted&since=today", "show=aborted&after=key"):
+        assert travel.get(f"/api/sagas?{query}").status_code == 400

@@ -25,6 +25,7 @@ from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.operations.inbox_rows import InboxKey
 from bothends.stores.operations.key_rows import ConsumerOrderingKey, FirstParkedMessage
 from bothends.stores.operations.queries import COUNT_MAX
+from bothends.stores.operations.retry_rows import ALL, RetryingKeySelection
 from bothends.stores.operations.start_markers import crashed_with
 from bothends.stores.outages import outage_rows
 from bothends.stores.rows import OrderingKey, queue_key
@@ -41,11 +42,14 @@ single message waits for an earlier version of its entity. ``waiting``: it is in
 """
 
 
-def keys(admin: AdminSteps, consumer: str, *, state: str | None = None, limit: int = 100) -> Steps[list[dict[str, Any]]]:
+def keys(
+    admin: AdminSteps, consumer: str, *, state: str | None = None, selection: RetryingKeySelection = ALL, limit: int = 100
+) -> Steps[list[dict[str, Any]]]:
     """Returns a consumer's waiting keys, the longest waiting first, each with its number of messages (counted up to 10,000). A
-    message that waits without a key, as tasks do, has a ``type`` and a ``name``."""
+    message that waits without a key, as tasks do, has a ``type`` and a ``name``. ``attempts``, ``error``, ``fingerprint`` and
+    ``value`` describe the last failure of the key's first message."""
     number = (yield from consumer_row(admin, consumer)).id
-    entries = yield from key_rows.longest_waiting(admin, number, state=state, limit=limit, cap=COUNT_MAX)
+    entries = yield from key_rows.longest_waiting(admin, number, selection, state=state, limit=limit, cap=COUNT_MAX)
     rows = [
         {
             "consumer": consumer,
@@ -58,6 +62,9 @@ def keys(admin: AdminSteps, consumer: str, *, state: str | None = None, limit: i
             "age_s": round(entry.age_s, 1),
             "next_at": None if entry.state in ("held", "waiting") else entry.next_at,
             "waiting": at_least(entry.waiting, entry.waiting >= COUNT_MAX),
+            "attempts": entry.attempts,
+            "error": entry.error or None,
+            **entry.cause._asdict(),
         }
         for entry in entries
     ]

@@ -12,11 +12,13 @@ from bothends.admin import keys as operations
 from bothends.admin import outbox
 from bothends.admin.console import actor, console
 from bothends.base.events import SEQUENCE_MAX
+from bothends.cli import retries
 from bothends.cli.bodies import check_readable, read_body
 from bothends.cli.dead import ConsumerOption, Limit, OutboxOption
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import CliUsageError, as_json, ask, columns_for_rows, duration, fields, note, note_cut, say, table
 from bothends.core.display import parse
+from bothends.stores.operations.retry_rows import ALL, RetryingKeySelection
 from bothends.stores.steps import Steps
 
 app = typer.Typer(no_args_is_help=True)
@@ -28,6 +30,15 @@ Topic = Annotated[
         "--topic",
         help="The key's topic. Required if the key waits in several topics, and by `advance` if the consumer reads several.",
     ),
+]
+
+Fingerprint = Annotated[
+    str | None,
+    typer.Option("--fingerprint", help="Select the keys whose first message failed with this fingerprint. A prefix is enough."),
+]
+Value = Annotated[
+    str | None,
+    typer.Option("--value", help="Select the keys whose failed first message has this value of by=, as `keys list` shows it."),
 ]
 
 # States as ``admin.keys`` returns them, with their text for people.
@@ -42,8 +53,17 @@ _SHOWN = {
 
 @app.command("list")
 def list_(
+    group: Annotated[
+        str | None,
+        typer.Option(
+            "--group",
+            help="Group the retrying messages by error (`--group fingerprint`), or by the value of by= (`--group value`).",
+        ),
+    ] = None,
     consumer: ConsumerOption = None,
     outbox_: OutboxOption = False,
+    fingerprint: Fingerprint = None,
+    value: Value = None,
     limit: Limit = 100,
     app_: AppOption = None,
     service: ServiceOption = None,
@@ -54,19 +74,23 @@ def list_(
     A key's messages wait during retries, behind a dead letter, for a limit or an outage, for an earlier version of their
     entity, or for a worker that supports a newer event version.
     """
+    selection = _selection(fingerprint, value)
+    if group not in (None, "fingerprint", "value"):
+        raise CliUsageError("--group accepts only the values fingerprint and value")
+    if outbox_ and (group or selection != ALL):
+        raise CliUsageError("events in the outbox have no fingerprint or value; omit --group, --fingerprint and --value")
     lists: list[list[dict[str, Any]]] = []
     with console(app_) as app_console:
+        if group:
+            retries.list_groups(retries.chosen_consumers(app_console, consumer, service), selection, group, limit, json)
+            return
         if outbox_:
             for database in app_console.databases(service):
                 held = database.ask(outbox.keys(database.store.admin, limit=limit))
                 lists.append([{"service": database.name, **row} for row in held])
         else:
-            for database, name in app_console.places(consumer, service):
-                consumer_names = [
-                    row.name for row, owner, _ in app_console.owned(database) if owner in app_console.app.chosen(service)
-                ]
-                for consumer_name in [name] if name else consumer_names:
-                    lists.append(database.ask_list(operations.keys(database.store.admin, consumer_name, limit=limit)))
+            for database, name in retries.chosen_consumers(app_console, consumer, service):
+                lists.append(database.ask_list(operations.keys(database.store.admin, name, selection=selection, limit=limit)))
     rows = [row for consumer_rows in lists for row in consumer_rows]
     note_cut(lists, limit)
     if json:
@@ -76,16 +100,28 @@ def list_(
         table(columns, rows, empty="no keys wait in the outbox")
     else:
         columns = columns_for_rows(rows, "key", "consumer", "topic", "state", "waiting", "age", "next", "name")
-        table(columns, [_line(row)[: len(columns)] for row in rows], empty="no keys wait")
+        table((*columns, *_used(rows, "value", "error")), map(_line, rows), empty="no keys wait")
 
 
-def _line(row: dict[str, Any]) -> list[Any]:
+def _selection(fingerprint: str | None, value: str | None, topic: str | None = None) -> RetryingKeySelection:
+    if "" in (fingerprint, value):
+        raise CliUsageError("--fingerprint or --value is empty; copy it from `bothends keys list --group fingerprint`")
+    return RetryingKeySelection(fingerprint, value, topic)
+
+
+def _used(rows: list[dict[str, Any]], *columns: str) -> list[str]:
+    """Returns the columns that are not empty in all rows."""
+    return [column for column in columns if any(row[column] for row in rows)]
+
+
+def _line(row: dict[str, Any]) -> dict[str, Any]:
     key = row["key"] or f"(no key) {row['message_id']}"
     state = _SHOWN.get(row["state"], row["state"])
     if row["state"] == "gap" and (early := re.fullmatch(r"(.*)#(\d+)#\w+", row["message_id"] or "")):  # see Entity.gap_key
         key = early[0]
         state = f"version {int(early[2])} of {early[1]} {state}"
-    return [key, row["consumer"], row["topic"], state, row["waiting"], duration(row["age_s"]), row["next_at"], row["name"]]
+    error = row["error"] and row["error"][:80]
+    return row | {"key": key, "state": state, "age": duration(row["age_s"]), "next": row["next_at"], "error": error}
 
 
 @app.command("show")
@@ -103,7 +139,8 @@ def show_(key: Key, consumer: ConsumerOption = None, topic: Topic = None, app_: 
     state = _SHOWN.get(shown["state"], shown["state"])
     fields({**shown, "state": state, "waiting": shown["parked"], "parked": None, "capped": None})
     columns = columns_for_rows(shown["waiting"], "position", "id", "name", "attempts", "reason", "parked at", "error")
-    table(columns, [{**row, "error": row["error"][:80]} for row in shown["waiting"]], empty="nothing is parked")
+    lines = [{**row, "error": row["error"][:80]} for row in shown["waiting"]]
+    table((*columns, *_used(lines, "value")), lines, empty="nothing is parked")
 
 
 def _change(
@@ -161,7 +198,12 @@ def _change(
 
 @app.command("retry")
 def retry_(
-    key: Key,
+    key: Annotated[
+        str | None, typer.Argument(metavar="[KEY]", help="The ordering key, as text or as base64:... for a binary key.")
+    ] = None,
+    all_: Annotated[bool, typer.Option("--all", help="Retry all messages that have failed and wait for a retry.")] = False,
+    fingerprint: Fingerprint = None,
+    value: Value = None,
     consumer: ConsumerOption = None,
     outbox_: OutboxOption = False,
     topic: Topic = None,
@@ -172,11 +214,24 @@ def retry_(
     yes: Yes = False,
     json: Json = False,
 ) -> None:
-    """Retry the key's first message now.
+    """Retry the key's first message now, or all retrying messages.
 
-    If a dead letter blocks the key, that dead letter is redriven.
+    If a dead letter blocks KEY, that dead letter is redriven. With --all, no dead letter is redriven, and keys that wait for a
+    limit or an outage keep their place.
     """
-    _change("retry", key, consumer, outbox_, topic, app_, service, by, reason, yes, json)
+    selection = _selection(fingerprint, value, topic)
+    if all_ == (key is not None):
+        raise CliUsageError("this command needs either a key or --all; use exactly one of them")
+    if key is not None:
+        if fingerprint or value:
+            raise CliUsageError("--fingerprint and --value select several keys; replace the key with --all")
+        _change("retry", key, consumer, outbox_, topic, app_, service, by, reason, yes, json)
+    elif outbox_:
+        raise CliUsageError("--all retries only a consumer's messages; give a key, or use `bothends dead redrive --outbox`")
+    else:
+        with console(app_) as app_console:
+            consumers = retries.chosen_consumers(app_console, consumer, service)
+            retries.retry_all(app_console, consumers, selection, actor(by, reason), yes=yes, json=json)
 
 
 @app.command("skip")

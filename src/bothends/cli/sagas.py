@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from itertools import islice
-from typing import Annotated
+from typing import Annotated, cast
 
 import typer
 
@@ -14,6 +14,7 @@ from bothends.cli.dead import Limit
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.core.display import amount
 from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
+from bothends.features.sagas.ended_instances import EndedInstanceFilter, Outcome
 from bothends.features.sagas.instances import SagaInstanceAdmin, chosen
 from bothends.service.sagas.definition import AbortRequested
 
@@ -22,6 +23,7 @@ app = typer.Typer(no_args_is_help=True)
 Name = Annotated[str, typer.Argument(metavar="SAGA", help="The saga's name.")]
 AnyName = Annotated[str | None, typer.Argument(metavar="[SAGA]", help="The saga's name. Defaults to all sagas.")]
 Key = Annotated[str, typer.Argument(metavar="KEY", help="The instance's key.")]
+_TIME = "a time with a time zone, or a duration before now such as 2h"
 
 
 @app.command("list")
@@ -31,23 +33,49 @@ def list_(
         bool, typer.Option("--stuck", help="List only the instances that `bothends health` reports as stuck.")
     ] = False,
     all_: Annotated[bool, typer.Option("--all", help="Also list closed instances.")] = False,
+    status: Annotated[
+        str | None, typer.Option("--status", help="List the instances that have ended in this way: finished or aborted.")
+    ] = None,
+    since: Annotated[
+        str | None,
+        typer.Option("--since", metavar="TIME", help=f"List the instances that ended at or after this time: {_TIME}."),
+    ] = None,
+    until: Annotated[
+        str | None, typer.Option("--until", metavar="TIME", help="List the instances that ended before this time.")
+    ] = None,
     limit: Limit = 100,
     app_: AppOption = None,
     service: ServiceOption = None,
     json: Json = False,
 ) -> None:
-    """List the open saga instances, sorted by key."""
+    """List the open saga instances, sorted by key.
+
+    With --status, --since or --until, list the instances that have ended instead, the latest first.
+    """
+    if status not in (None, "finished", "aborted"):
+        raise output.CliUsageError("--status accepts only the values finished and aborted")
+    wanted = EndedInstanceFilter(cast("Outcome | None", status), since, until)
+    has_ended = wanted != EndedInstanceFilter()
+    if stuck and has_ended:
+        raise output.CliUsageError("--stuck cannot be combined with --status, --since or --until; run two commands")
+    lists = []
     with console(app_) as app_console:
-        lists = [
-            [instances.summary(row) for row in islice(instances.rows("stuck" if stuck else "all" if all_ else "open"), limit)]
-            for instances in chosen(app_console, saga, service)
-        ]
+        for instances in chosen(app_console, saga, service):
+            if has_ended:
+                found, is_complete = instances.ended(wanted, limit)
+                if not is_complete:
+                    output.note(f"{instances.name} has too many such instances to search, so some may be missing")
+            else:
+                found = list(islice(instances.rows("stuck" if stuck else "all" if all_ else "open"), limit))
+            lists.append([instances.summary(row) for row in found])
     output.note_cut(lists, limit)
     rows = [row for saga_rows in lists for row in saga_rows]
     if json:
         output.as_json(rows)
         return
     columns = ("saga", "key", "status", "waits for", "started at", "due at", "trouble")
+    if has_ended:
+        columns = ("saga", "key", "status", "ended by", "started at", "ended at", "trouble")
     output.table(columns, [row | {"waits_for": ", ".join(row["waits_for"])} for row in rows], empty="no instances")
 
 

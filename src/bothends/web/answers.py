@@ -188,10 +188,6 @@ class ScheduledDetails(Scheduled):
     headers: list[list[str]]
 
 
-class Keys(TypedDict):
-    keys: Rows
-
-
 class Key(TypedDict):
     state: Literal["parked", "held", "schema", "gap", "waiting"]
     version: str

@@ -9,7 +9,7 @@ from typing import Any, Literal, NamedTuple, get_type_hints
 import msgspec
 
 from bothends import __version__
-from bothends.web import acts, answers, inputs, limits, sagas, timers, views
+from bothends.web import acts, answers, inputs, keys, limits, sagas, timers, views
 from bothends.web.backend import DashboardRequestContext
 
 
@@ -82,7 +82,8 @@ ROUTES = [
     *_act("/scheduled/run", timers.run_scheduled),
     *_view("/sagas", sagas.sagas, "sagas", sagas.Sagas),
     *_view("/sagas/instance", sagas.saga_instance, "saga_instance", sagas.SagaInstance),
-    *_view("/keys", views.keys, "keys", answers.Keys),
+    *_view("/keys", keys.keys, "keys", keys.Keys),
+    *_act("/keys/retry", keys.retry_keys),
     *_view("/key", views.key, "key", answers.Key),
     *_act("/key/retry", acts.retry_key),
     *_act("/key/skip", acts.skip_key),

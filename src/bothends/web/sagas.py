@@ -3,15 +3,17 @@
 from collections import Counter
 from collections.abc import Iterator
 from itertools import pairwise
-from typing import Annotated, Any, TypedDict
+from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 from msgspec import Meta
 
 from bothends.admin.console import AdminDatabase
 from bothends.core.display import at_least, capped_names, parse, shown
-from bothends.core.times import rfc3339
+from bothends.core.times import rfc3339, unix_of
 from bothends.engine.repairs.errors import OperatorTargetNotFound
-from bothends.features.sagas.instances import SagaInstanceAdmin
+from bothends.errors import ConfigError
+from bothends.features.sagas.ended_instances import EndedInstanceFilter, ending_of, find_ended, place_of
+from bothends.features.sagas.instances import SagaInstanceAdmin, trouble_of
 from bothends.service.sagas.handler import TIMELINE_MAX
 from bothends.stores.sagas import operations
 from bothends.web import answers, inputs
@@ -43,10 +45,19 @@ class ListedInstance(TypedDict):
     phase: str
     started_at: str
     trouble: str | None
+    ended_at: NotRequired[str | None]
+    ended_by: NotRequired[str | None]
 
 
-class SagaOverview(TypedDict):
-    """`edges` come from `sampled` instances. `capped` lists the counts that are lower bounds."""
+class SagaPage(TypedDict):
+    instances: list[ListedInstance]
+    next: str | None
+    complete: bool
+
+
+class SagaOverview(SagaPage):
+    """`edges` come from `sampled` instances. `capped` lists the counts that are lower bounds. `complete` is false if a search
+    for ended instances stopped at its limit."""
 
     saga: str
     open: int
@@ -56,8 +67,6 @@ class SagaOverview(TypedDict):
     phases_left_out: int
     edges: list[SagaEdge]
     sampled: int
-    instances: list[ListedInstance]
-    next: str | None
 
 
 class Sagas(TypedDict):
@@ -93,6 +102,8 @@ class SagaInstance(TypedDict):
     started_at: str
     due_at: str | None
     trouble: str | None
+    ended_at: str | None
+    ended_by: str | None
     state: answers.Body | None
     steps: list[SagaStep]
     timeline: list[SagaEntry]
@@ -101,7 +112,9 @@ class SagaInstance(TypedDict):
 
 class SagaListQuery(inputs.Input):
     saga: inputs.Name | None = None
-    show: operations.Selection = "open"
+    show: Literal["open", "stuck", "all", "finished", "aborted"] = "open"
+    since: inputs.Time | None = None
+    until: inputs.Time | None = None
     after: Annotated[str, Meta(max_length=10_000, description="The `next` value of the previous page. Also pass `saga`.")] = ""
     limit: inputs.Limit = 25
 
@@ -115,8 +128,11 @@ def sagas(visit: DashboardRequestContext, asked: SagaListQuery) -> Sagas:
     """Each saga's phases, with the number of instances in each, and a page of its instances in the order of their keys.
 
     Edges come from the timelines of at most 100 open and 100 closed instances. `show=stuck` covers only the 10,000 most
-    recently stuck instances.
+    recently stuck instances. `show=finished` and `show=aborted` list the instances that ended between `since` and `until`, the
+    latest first, with `ended_at` and `ended_by`.
     """
+    if (asked.since or asked.until) and asked.show not in ("finished", "aborted"):
+        raise ConfigError("`since` and `until` select instances by when they ended; add show=finished or show=aborted")
     return {"sagas": [_overview(*saga, asked) for saga in _find(visit, asked.saga)], "away": visit.away()}
 
 
@@ -153,7 +169,6 @@ def _overview(database: AdminDatabase, name: str, number: int, asked: SagaListQu
     opened, more_open = database.ask(operations.count_phases(admin, number, closed=False))
     closed, more_closed = database.ask(operations.count_phases(admin, number, closed=True))
     paths = database.ask(operations.sample_paths(admin, number))
-    rows = database.ask(operations.list_instances(admin, number, asked.show, parse(asked.after), asked.limit + 1))
     stuck = sum(database.ask(operations.count_troubles(admin, number)).values())
     open_count = at_least(sum(opened.values()), more_open)
     counts = Counter(opened) + Counter(closed)
@@ -171,12 +186,48 @@ def _overview(database: AdminDatabase, name: str, number: int, asked: SagaListQu
         "phases_left_out": left_out,
         "edges": _edges(names, paths),
         "sampled": len(paths),
+        **_page(database, number, asked),
+    }
+
+
+def _page(database: AdminDatabase, number: int, asked: SagaListQuery) -> SagaPage:
+    if asked.show == "finished" or asked.show == "aborted":
+        return _page_of_ended(database, number, EndedInstanceFilter(asked.show, asked.since, asked.until), asked)
+    rows = database.ask(
+        operations.list_instances(database.store.admin, number, asked.show, parse(asked.after), asked.limit + 1)
+    )
+    return {
         "instances": [
             {"key": shown(key) or "", "status": status, "phase": phase, "started_at": rfc3339(at_s), "trouble": trouble}
             for key, status, phase, at_s, trouble in rows[: asked.limit]
         ],
         "next": shown(rows[-2].key) if len(rows) > asked.limit else None,
+        "complete": True,
     }
+
+
+def _page_of_ended(database: AdminDatabase, number: int, wanted: EndedInstanceFilter, asked: SagaListQuery) -> SagaPage:
+    time, _, key = asked.after.partition(" ")
+    if (before_s := unix_of(time)) is None and asked.after:
+        raise ConfigError("`after` is not from this list; pass the `next` value of the previous page")
+    before = None if before_s is None else (before_s, parse(key).decode(errors="replace"))
+    rows, is_complete = find_ended(database, number, wanted, asked.limit + 1, before)
+    instances: list[ListedInstance] = []
+    for row in rows[: asked.limit]:
+        instance, ending = row.record.instance, ending_of(row)
+        instances.append(
+            {
+                "key": shown(row.key.encode()) or "",
+                "status": instance.status,
+                "phase": instance.phase,
+                "started_at": rfc3339(row.started_s),
+                "trouble": trouble_of(row),
+                "ended_at": None if ending is None else rfc3339(ending.at_s),
+                "ended_by": None if ending is None else ending.by,
+            }
+        )
+    following = f"{place_of(rows[-2])[0]!r} {instances[-1]['key']}" if len(rows) > asked.limit else None
+    return {"instances": instances, "next": following, "complete": is_complete}
 
 
 def _choose_phases(counts: Counter[str], paths: list[list[str]]) -> tuple[list[str], int]:

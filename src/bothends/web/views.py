@@ -240,16 +240,6 @@ def running(visit: DashboardRequestContext, asked: inputs.DashboardListInput) ->
     return {"runs": rows[: asked.limit], "count": len(rows), "away": visit.away()}
 
 
-def keys(visit: DashboardRequestContext, asked: inputs.DashboardListInput) -> Data:
-    """The keys that have waiting messages, longest waiting first."""
-    rows: list[Data] = []
-    waiting = [row["consumer"] for row in visit.status()["consumers"] if row["parked_keys"] or row["waiting"]]
-    for database, name in map(visit.consumer, [asked.consumer] if asked.consumer else waiting):
-        rows += database.ask_list(admin_keys.keys(database.store.admin, name, limit=asked.limit))
-    rows.sort(key=lambda row: (row["state"] == "waiting", -row["age_s"]))
-    return {"keys": rows[: asked.limit], "away": visit.away()}
-
-
 def key(visit: DashboardRequestContext, asked: inputs.OrderingKeyInput) -> Data:
     """One key: the dead letter that holds it, and its first 100 waiting messages."""
     database, name = visit.consumer(asked.consumer)

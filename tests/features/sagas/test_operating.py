@@ -10,7 +10,7 @@ from bothends.base.codecs.requests import FailureReply
 from bothends.stores import open_store
 from tests.cli.conftest import Cli
 from tests.features.sagas import trips
-from tests.features.sagas.trips import HOUR, Book, Booked, Cancelled, Free, Wanted, declare
+from tests.features.sagas.trips import HOUR, Book, Booked, Cancelled, Free, Full, Wanted, declare
 
 
 @pytest.fixture
@@ -208,3 +208,30 @@ def test_the_trace_of_a_start_shows_the_end(world, bothends):
     assert "trip.ended" in bothends("trace", start)
     world.h.connection().execute(open_store(world.url).admin.write("update {s}.sagas set format = 2"))
     assert "processed" in bothends("trace", start)
+
+
+def test_instances_are_listed_by_how_and_when_they_ended(world, bothends, monkeypatch):
+    monkeypatch.setattr("bothends.features.sagas.ended_instances._PAGE", 1)
+
+    def ended(*options):
+        return [one["key"] for one in bothends.json("sagas", "list", *options)]
+
+    world.add(Wanted("closed late", "a"), Wanted("unanswered", "b"), Wanted("early", "c"))
+    world.answer(Book("c"), Booked())
+    world.h.advance(1.5 * HOUR)
+    world.h.settle().advance(10 * HOUR)
+    world.add(Wanted("full", "d"), Wanted("late", "e"), Wanted("running", "f"))
+    world.answer(Book("d"), Full())
+    world.h.advance(HOUR / 4)
+    world.answer(Book("e"), Booked())
+    world.answer(Book("a"), Full())
+    assert ended("--status", "finished") == ["late", "early"]
+    assert ended("--since", "5h") == ["late", "full"]
+    assert ended("--since", "5h", "--limit", "1") == ["late"]
+    assert sorted(ended("--status", "aborted", "--until", "5h")) == ["closed late", "unanswered"]
+    assert "\tpart.book#1: timed out\t" in bothends("sagas", "list", "--status", "aborted")
+    for wrong in (["--status", "done"], ["--since", "today"], ["--stuck", "--since", "1h"]):
+        bothends("sagas", "list", *wrong, status=2)
+    monkeypatch.setattr("bothends.features.sagas.ended_instances.COUNT_MAX", 1)
+    bothends("sagas", "list", "--since", "1d")
+    assert "some may be missing" in bothends.err

@@ -94,6 +94,14 @@ def discard(world):
 
 
 @step
+def retry_all(world):
+    """The cause of the failures is fixed, and all messages that wait for a retry run now."""
+    require(world.read("keys", "list", "--group", "fingerprint"))
+    world.failures.clear()
+    world.change("keys", "retry", "--all")
+
+
+@step
 def skip(world):
     """The first message of each key that waits for a retry becomes a dead letter."""
     keys = [key for key in world.read("keys", "list") if key["state"] == "parked"]

@@ -26,7 +26,7 @@ READ_WHOLE = {
     r"select state, since from|select 1 from \S+parked where consumer = \S+ (and reason \S+ \S+ )?limit|due join \S+parked": (
         "count them likewise"
     ),
-    r"state = '(schema|gap)'|order by k.state = 'waiting', k.since": (
+    r"state = '(schema|gap)'|order by (k.state = 'waiting', )?k.since": (
         "no index has the state or age of a key, and parked_max limits the keys"
     ),
     r"min\(since\)|^select number, null": "sum up a consumer's open manifests, and name the missing ones",

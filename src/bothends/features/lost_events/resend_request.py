@@ -1,13 +1,12 @@
 """Reads what an operator wants to resend, on the command line or in the dashboard, and describes what that would do."""
 
 from collections.abc import Callable, Iterator, Sequence
-from datetime import datetime
 from functools import partial
 from typing import Any, NamedTuple
 
 from bothends.admin.console import AdminDatabase, AdminSession
+from bothends.admin.past_times import parse_past_time
 from bothends.base.config.resolving import need_source
-from bothends.base.config.settings import seconds_of
 from bothends.core.display import parse
 from bothends.core.gaps import ranges_of
 from bothends.core.times import rfc3339
@@ -105,31 +104,14 @@ def _parse_criteria(console: AdminSession, request: OperatorResendInput) -> Iter
         criteria = ResendCriteria(
             source,
             request.topic and request.topic.strip(),
-            _parse_time(request.since, now_s),
-            _parse_time(request.until, now_s),
+            parse_past_time(request.since, now_s),
+            parse_past_time(request.until, now_s),
             frozenset(map(parse, request.keys)),
             frozenset(request.ids),
             _parse_manifest_numbers(request.manifests),
             by_message,
         )
         yield database, criteria
-
-
-def _parse_time(text: str | None, now_s: float) -> float | None:
-    if text is None:
-        return None
-    if (ago_s := seconds_of(text)) is not None:
-        return now_s - ago_s
-    try:
-        at = datetime.fromisoformat(text.strip())
-    except ValueError:
-        at = None
-    if at is None or at.tzinfo is None:
-        raise ConfigError(
-            f"{text[:100]!r} is not a valid time; write a time with its zone, such as 2026-03-01T12:00:00Z, or a duration "
-            "such as 2h"
-        )
-    return at.timestamp()
 
 
 def _parse_manifest_numbers(text: str | None) -> list[tuple[int, int]]:

@@ -146,6 +146,9 @@ class OutageGate(FailureGate):
             yield from _as_bookkeeping(self._store_failure(config, name, counted._replace(is_one_of_many=True), delay_s))
         return OutageFailure(replace(retry, permanent=()), wait, is_excused, delay_s)
 
+    def find_by_value(self, config: ConsumerRuntimeView, delivery: Delivery) -> str | None:
+        return None if delivery.handler is None else rules.split_circuit_name(_name_circuits(config.consumer, delivery)[0])[1]
+
     def _store_failure(self, config: ConsumerRuntimeView, name: str, failed: OutageFailedRun, delay_s: float) -> Steps[None]:
         has_untried = bool((yield from config.store.inbox.first_turns(config.number, _wait_queues_of(name)[:1])))
         yield from self._change(

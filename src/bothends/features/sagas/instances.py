@@ -13,6 +13,7 @@ from bothends.engine.handling.running.missing_awaits import watch_dropped
 from bothends.engine.repairs.audit import AuditActor, audit
 from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.errors import BothendsError, ConfigError
+from bothends.features.sagas.ended_instances import EndedInstanceFilter, EndedInstances, ending_of, find_ended
 from bothends.service.sagas.definition import AbortRequested, SagaDefinition
 from bothends.service.sagas.handler import record_change
 from bothends.service.sagas.machine import CARRIED_OUT, NOT_CARRIED_OUT, IncomingStepReplySignal, Signal, advance
@@ -60,9 +61,12 @@ class SagaInstanceAdmin:
             yield from page
             after = page[-1].key
 
+    def ended(self, wanted: EndedInstanceFilter, most: int) -> EndedInstances:
+        return find_ended(self._database, self._number, wanted, most)
+
     def summary(self, row: SagaRow) -> dict[str, Any]:
         instance = row.record.instance
-        alarm = instance.alarm()
+        ending = ending_of(row)
         return {
             "saga": self.name,
             "key": row.key,
@@ -70,7 +74,9 @@ class SagaInstanceAdmin:
             "waits_for": sorted(set(instance.awaited)),
             "started_at": rfc3339(row.started_s),
             "due_at": next((rfc3339(row.started_s + due_s) for due_s, _ in instance.deadlines()), None),
-            "trouble": alarm.trouble if alarm is not None and alarm.at_s <= row.age_s else None,
+            "trouble": trouble_of(row),
+            "ended_at": ending and rfc3339(ending.at_s),
+            "ended_by": ending and ending.by,
         }
 
     def details(self, key: str) -> dict[str, Any]:
@@ -168,6 +174,12 @@ class SagaInstanceAdmin:
         if messages:
             yield from self._receiver.outbox.add(messages)
         return change.instance.status
+
+
+def trouble_of(row: SagaRow) -> str | None:
+    """Returns why a saga instance needs an operator now, or None."""
+    alarm = row.record.instance.alarm()
+    return alarm.trouble if alarm is not None and alarm.at_s <= row.age_s else None
 
 
 def _name_awaited(step: SagaStepRecord) -> str:

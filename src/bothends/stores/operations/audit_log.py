@@ -36,6 +36,18 @@ def audit_rows(admin: AdminSteps, limit: int = 100, *, before: int | None = None
     return named(result, "id at by reason verb target detail")
 
 
+def last_id(admin: AdminSteps) -> Steps[int]:
+    """Returns the id of the newest audit row, or 0."""
+    result = yield admin.sql("select id from {s}.audit order by id desc limit 1")
+    return int(result.rows[0][0]) if result.rows else 0
+
+
+def has_since(admin: AdminSteps, id: int, verb: str, target: str) -> Steps[bool]:
+    """Returns whether the audit log has a row with this verb and target after the row ``id``."""
+    query = "select 1 from {s}.audit where id > :id and verb = :verb and target = :target limit 1"
+    return bool((yield admin.sql(query, id=id, verb=verb, target=target)).rows)
+
+
 def of_target(admin: AdminSteps, target: str) -> Steps[list[dict[str, Any]]]:
     """Returns the 20 newest audit rows about ``target``."""
     query = "select {at:at}, by, verb, reason from {s}.audit where target = :target order by id desc limit 20"

@@ -3,11 +3,13 @@
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from bothends.core.retry_causes import RetryCause, cause_in
 from bothends.message import Record, RecordPosition
 from bothends.stores.common.parked_messages import KEY
 from bothends.stores.dialect import COUNT, AdminSteps
 from bothends.stores.message_names import name_in, of_task
 from bothends.stores.operations.queries import counted, named
+from bothends.stores.operations.retry_rows import HISTORY_END, IS_FIRST_OF_KEY, RetryingKeySelection, selects
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
 
@@ -44,6 +46,10 @@ class ListedBlockedKey(NamedTuple):
     waiting: int
     type: str | None
     name: str | None
+    attempts: int
+    error: str
+    cause: RetryCause
+    """Like ``attempts`` and ``error``, it describes the key's first message."""
 
 
 class FirstParkedMessage(NamedTuple):
@@ -59,32 +65,33 @@ class FirstParkedMessage(NamedTuple):
 
 
 def longest_waiting(
-    admin: AdminSteps, consumer: int, *, state: str | None, limit: int, cap: int
+    admin: AdminSteps, consumer: int, selection: RetryingKeySelection, *, state: str | None, limit: int, cap: int
 ) -> Steps[list[ListedBlockedKey]]:
     """Returns a consumer's blocked keys, the longest blocked first, and those in wait queues last. The messages of each are
     counted up to ``cap``."""
-    from_parked = (
-        "from {s}.parked p where p.consumer = k.consumer and p.topic = k.topic and p.keyed = k.keyed and p.key = k.key"
-    )
+    of_key = "c.consumer = k.consumer and c.topic = k.topic and c.keyed = k.keyed and c.key = k.key"
+    order = "order by k.state = 'waiting', k.since"
+    selected, params = selects(admin, selection)
     result = yield admin.sql(
         f"""select k.topic, k.keyed, k.key, k.state, {{age:k.since}}, {{at:k.next_at}},
-               (select count(*) from (select 1 {from_parked} limit :cap) counted),
-               case when not k.keyed then (select p.type {from_parked} order by p.position limit 1) end,
-               case when not k.keyed then (select {of_task("headers", "p")} {from_parked} order by p.position limit 1) end
-            from {{s}}.blocked_keys k where k.consumer = :consumer {"" if state is None else "and k.state = :state"}
-            order by k.state = 'waiting', k.since limit :limit""",
+               (select count(*) from (select 1 from {{s}}.parked c where {of_key} limit :cap) counted),
+               case when not k.keyed then p.type end, case when not k.keyed then {of_task("headers", "p")} end,
+               coalesce(p.attempts, 0), coalesce(p.error, ''), coalesce({HISTORY_END}, '')
+            from (select * from {{s}}.blocked_keys k where k.consumer = :consumer and {selected}
+                  {"" if state is None else "and k.state = :state"} {order} limit :limit) k
+            left join {{s}}.parked p on {IS_FIRST_OF_KEY} {order}""",
         consumer=consumer,
         limit=limit,
         cap=cap,
         state=state,
+        **params,
     )
     return [_listed_key(row) for row in result.rows]
 
 
 def _listed_key(row: tuple[Any, ...]) -> ListedBlockedKey:
     key = ListedBlockedKey(*row)
-    name = name_in(key.type, row[-1]) if key.type else key.type
-    return key._replace(name=name)
+    return key._replace(name=key.type and name_in(key.type, key.name), cause=cause_in(row[-1]))
 
 
 def find(admin: AdminSteps, consumer: int, key: bytes, topic: str | None, *, lock: bool) -> Steps[list[WaitingKeyStatus]]:
@@ -153,12 +160,16 @@ def parked(admin: AdminSteps, queue: ConsumerOrderingKey, limit: int) -> Steps[l
     """Returns the first parked messages of a key, without their bodies and headers."""
     result = yield admin.sql(
         f"""select position, id, source, type, record_partition, record_offset, attempts, crashes, redrives, reason,
-               error, {{at:parked_at}}, {of_task("headers")} from {{s}}.parked where {KEY} order by position limit :limit""",
+               error, {{at:parked_at}}, {of_task("headers")}, {HISTORY_END} from {{s}}.parked p where {KEY}
+            order by position limit :limit""",
         **queue._asdict(),
         limit=limit,
     )
-    rows = named(result, "position id source type partition offset attempts crashes redrives reason error parked_at name")
-    return [row | {"name": name_in(row["type"], row["name"])} for row in rows]
+    rows = named(result, "position id source type partition offset attempts crashes redrives reason error parked_at name end")
+    causes = [cause_in(row.pop("end")) for row in rows]
+    return [
+        row | {"name": name_in(row["type"], row["name"])} | cause._asdict() for row, cause in zip(rows, causes, strict=True)
+    ]
 
 
 def count_parked(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[int]:

@@ -12,6 +12,7 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from bothends.core.display import at_least
+from bothends.core.times import TIME_MAX
 from bothends.errors import ConfigError
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX, counted
@@ -63,6 +64,36 @@ def page(admin: AdminSteps, consumer: int, selection: Selection, after: str, mos
         after=after.encode(),
     )
     return [row_of(row) for row in result.rows]
+
+
+class EndedSagaSearch(NamedTuple):
+    """Selects the saga instances that may have ended in a period, given in Unix seconds."""
+
+    consumer: int
+    statuses: Sequence[str]
+    since_s: float
+    until_s: float
+
+
+def page_of_ended(
+    admin: AdminSteps, search: EndedSagaSearch, after: tuple[float, str] | None, most: int, *, is_closed: bool
+) -> Steps[list[tuple[float, SagaRow]]]:
+    """Returns a page of closed instances, the last closed first, or of open ones by key. Each has the time when it was closed,
+    or 0. ``after`` is that time and the key of the previous page's last instance."""
+    closed_s, key = after or (float(TIME_MAX), "")
+    rows = (
+        "closed >= :since_s and closed <= :closed_s and (closed < :closed_s or key > :key) order by closed desc, key"
+        if is_closed
+        else "closed is null and key > :key order by key"
+    )
+    result = yield admin.sql(
+        f"select coalesce(closed, 0), {COLUMNS} from {_ALL} and status {{text:statuses}} and started <= :until_s and {rows} "
+        f"limit (select {most:d})",
+        **search._replace(statuses=admin.values(search.statuses))._asdict(),
+        closed_s=closed_s,
+        key=key.encode(),
+    )
+    return [(float(row[0]), row_of(row[1:])) for row in result.rows]
 
 
 def count_open(admin: AdminSteps, consumer: int) -> Steps[int]:

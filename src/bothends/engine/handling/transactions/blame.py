@@ -206,5 +206,6 @@ class FailingMessageIsolator:
             failure = judged(error := with_cause(call.as_error(describe_failure(failure.error)), error))
         if failure.fate == "dead" and sentry.active() is not None:
             delivery.error = error
-        delivery.charge(failure)
+        by_value = self._config.failure_gate.find_by_value(self._config, delivery) if failure.fate == "retry" else None
+        delivery.charge(failure, by_value)
         plan_on_dead(self._config, delivery, error)

@@ -23,6 +23,7 @@ from bothends.core.message_names import SUBTYPE_LABEL, cause_of_subtype, subtype
 from bothends.core.on_dead import OnDeadReport
 from bothends.core.open_calls import MessageCalls, OpenCall
 from bothends.core.redaction import NO_RULES, Redactor
+from bothends.core.retry_causes import RetryCause, history_with_cause
 from bothends.errors import Undecodable
 from bothends.message import Message, Record
 from bothends.service import Handler
@@ -283,12 +284,15 @@ class Delivery(msgspec.Struct, eq=False):
         self.begun = True
         self.doubtful_runs += 1
 
-    def charge(self, failure: FailureDecision) -> None:
-        """Records a failed run as an attempt of this message."""
+    def charge(self, failure: FailureDecision, by_value: str | None = None) -> None:
+        """Records a failed run as an attempt of this message. ``by_value`` is stored with a failure that will be retried."""
         self.preceding_runs = 0
+        failure = replace(failure, fingerprint=cause_of_subtype(failure.fingerprint, subtype_of(self.message)))
+        if failure.fate == "retry":
+            failure = replace(failure, history=history_with_cause(failure.history, RetryCause(failure.fingerprint, by_value)))
         if self.begun and not (self.doubtful_runs or history_has_run(self.history)):
             failure = replace(failure, history=history_with_not_sent(failure.history))
-        self.failure = replace(failure, fingerprint=cause_of_subtype(failure.fingerprint, subtype_of(self.message)))
+        self.failure = failure
         self.attempts = failure.attempts
         self.crashes = failure.crashes
         self.history = failure.history

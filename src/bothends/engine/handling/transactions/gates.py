@@ -117,6 +117,10 @@ class FailureGate(AdmissionGate):
         yield from ()
         return None
 
+    def find_by_value(self, config: ConsumerRuntimeView, delivery: Delivery) -> str | None:
+        """Returns the value of ``by`` for a failed message, as operators may see it, or None if the message has none."""
+        return None
+
     def note_successes(self, config: ConsumerRuntimeView, part: Sequence[Delivery]) -> Steps[None]:
         """Is told of the messages of each transaction while the gate is active."""
         yield from ()
