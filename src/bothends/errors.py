@@ -266,30 +266,34 @@ class PositionLost(BothendsError):
     """A consumer's stored offset is outside the partition, which contains the offsets ``low`` to ``high - 1``.
 
     The partition delivers nothing until an operator resets the consumer's position. ``what`` replaces the default explanation
-    in the error message.
+    in the error message. ``resume`` is the offset at which reading can continue, if that is not the partition's beginning.
     """
 
     blame = Blame.DEPLOYMENT
 
-    def __init__(self, topic: str, partition: int, *, position: int, low: int, high: int, what: str = "") -> None:
+    def __init__(
+        self, topic: str, partition: int, *, position: int, low: int, high: int, what: str = "", resume: int | None = None
+    ) -> None:
         if position < 0:
             usual = (
                 "this consumer has handled messages, and the broker has no position for it: either this is a different "
-                "broker, or the position has expired. To continue, run: bothends consumers reset CONSUMER --to earliest "
-                "(messages that are already in the inbox are not handled again)"
+                "broker, or the position has expired"
             )
         elif position < low:
             usual = (
                 f"the records {position} to {low - 1} were removed before they were read, and are lost to this consumer (the "
-                f"partition now begins at {low}). Increase the topic's retention. To continue, run: bothends consumers reset "
-                "CONSUMER --to earliest"
+                f"partition now begins at {low}). Increase the topic's retention"
             )
         else:
             usual = (
                 f"the stored position {position} is beyond the end of the partition ({high}): the topic was recreated or "
-                "truncated. To continue, run: bothends consumers reset CONSUMER --to earliest"
+                "truncated"
             )
-        super().__init__(f"{topic}[{partition}]: {what or usual}")
+        self.reset_options = "--to earliest" if resume is None else f"--topic {topic} --partition {partition} --to {resume}"
+        super().__init__(
+            f"{topic}[{partition}]: {what or usual}. To continue, run: bothends consumers reset CONSUMER {self.reset_options} "
+            "(add --dry-run first: every event that is not in the inbox is handled)"
+        )
         self.topic = topic
         self.partition = partition
         self.position = position

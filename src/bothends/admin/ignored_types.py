@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from bothends.core import consequences
 from bothends.base.events import topic_of
 from bothends.service import Consumer
 from bothends.stores import coverage, worker_types
@@ -96,11 +97,12 @@ def _select_recent(
 def _describe_repair(
     name: str, ignored: _IgnoredType, covered: ConsumerCoveredPeriods, declared: Consumer | None, *, has_positions: bool
 ) -> str:
-    add_again = "add the missing events again, using your application's data"
     if not has_positions:
-        return f"{add_again}: a queue broker does not keep acknowledged messages, so the consumer cannot be reset"
+        return f"{consequences.ADD_AGAIN}: a queue broker does not keep acknowledged messages, so the consumer cannot be reset"
     if declared is not None and not declared.inbox:
-        return f"{add_again}: the consumer has no inbox, so a reset would also repeat the events that it has handled"
+        return (
+            f"{consequences.ADD_AGAIN}: the consumer has no inbox, so a reset would also repeat the events that it has handled"
+        )
     # Do not go back to events that were skipped on purpose, or whose inbox rows are gone.
     earliest_s = max(covered.purged_until, *map(covered.skipped_until, ignored.topics))
     to_s = max(min(ignored.added_s, ignored.ignored_s) - _BEFORE_S, earliest_s)

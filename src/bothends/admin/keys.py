@@ -2,6 +2,7 @@
 
 from typing import Any, NamedTuple
 
+from bothends.core import consequences
 from bothends.admin import open_calls
 from bothends.admin.console import AdminSession
 from bothends.admin.dead_letters import record_of
@@ -157,7 +158,7 @@ def later_versions(declared: Consumer | None) -> str:
         return ""
     return (
         "later versions of the same entity do not run until the message is redriven, or its version is skipped with "
-        "`bothends keys advance`"
+        f"`bothends keys advance` ({consequences.ADVANCE})"
     )
 
 

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from typing import Literal
 
+from bothends.core import consequences
 from bothends.admin import causes
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.core.display import amount
@@ -100,7 +101,7 @@ def _remedy(row: StoredConsumer, successor: _Successor | None) -> str:
     return (
         f"{renamed}, process these messages manually, and then remove them with `bothends consumers forget {row.name} "
         "--unhandled`. A release that declares the old consumer would also handle the messages that its successor has "
-        "handled, so they would take effect twice"
+        f"handled, so they would take effect twice. {consequences.FORGET}"
     )
 
 

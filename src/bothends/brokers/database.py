@@ -394,8 +394,7 @@ def _contiguous_rows(
             return rows
         resume = page.rows[0][0] if page.rows else page.stops
         what = f"another program has deleted the records {first} to {resume - 1} before this consumer read them"
-    what = f"{what}. To continue, run: bothends consumers reset CONSUMER --topic {topic} --partition {number} --to {resume}"
-    raise PositionLost(topic, number, position=offset, low=page.low, high=page.high, what=what)
+    raise PositionLost(topic, number, position=offset, low=page.low, high=page.high, what=what, resume=resume)
 
 
 class DatabaseBroker(RecordsBroker):

@@ -12,8 +12,8 @@ FORGET = (
 REWIND = "Add --dry-run first: events that the inbox does not record are handled, even if they were skipped or handled before"
 """Follows ``consumers reset`` to an earlier position."""
 ADD_AGAIN = (
-    "add the missing events again, using your application's data and their original ids (under a new id, an event takes effect "
-    "a second time in each consumer that has already handled it)"
+    "add the missing events again, using your application's data (an event with a new id takes effect a second time in each "
+    "consumer that has handled the original)"
 )
 """The repair for lost events that no outbox has retained."""
 ADVANCE = "a skipped version is ignored if it arrives later"

@@ -9,6 +9,7 @@ from contextlib import closing
 from hashlib import sha256
 from typing import NamedTuple
 
+from bothends.core import consequences
 from bothends.base.config.urls import mask
 from bothends.core.error_texts import describe_error
 from bothends.core.times import unix_of
@@ -122,7 +123,7 @@ def note_stop(store: Store, place: str, error: Exception, connect: ConnectionFac
     kind, who, command = ("relay_stopped", "relay", "relay") if place == OUTBOX else ("worker_stopped", "worker", "work")
     if isinstance(error, PositionLost):
         kind = "position_lost"
-        fix = f"`bothends consumers reset {place} --to earliest`, then start `bothends work`"
+        fix = f"`bothends consumers reset {place} {error.reset_options}`, then start `bothends work`. {consequences.REWIND}"
     else:
         event = "member_stopped" if isinstance(error, ConfigError) else "broke"
         fix = f"see `{event}` in its log, remove the cause, and start `bothends {command}`"

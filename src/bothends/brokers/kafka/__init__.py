@@ -331,7 +331,7 @@ class KafkaBroker:
                     group=group,
                     before=min(before),
                     now=database.name,
-                    do="if one database server is a snapshot of the other, run `bothends consumers detach`",
+                    do="if one database server is a snapshot of the other, run `bothends consumers detach` on the copy",
                 )
             for position in stored:
                 note = decode(position.metadata)

@@ -558,8 +558,7 @@ class KafkaSubscription(OffsetSubscription):
             what = (
                 f"the offsets {position} to {low - 1} were removed before they were read (the log begins at {low}). Any "
                 "events among them are lost to this consumer; Kafka does not report whether they were only transaction "
-                "markers and aborted records. Increase the topic's retention. To continue, run: bothends consumers reset "
-                "CONSUMER --to earliest"
+                "markers and aborted records. Increase the topic's retention"
             )
         raise PositionLost(*partition, position=position, low=low, high=high, what=what)
 

@@ -173,7 +173,8 @@ class PublisherConfirmChannel:
             topic = self._sent[self._rejected - self._reported - 1].topic
             refusal = PublishError(
                 f"a queue that another program has bound to the exchange {topic!r} rejects messages, since it is full and "
-                f"has x-overflow reject-publish: read it, delete it, or declare it with drop-head",
+                f"has x-overflow reject-publish: read it; or, if that program can lose messages, delete it or declare it "
+                "with drop-head",
                 blame=Blame.TOPIC,
                 reason="queue_full",
             )

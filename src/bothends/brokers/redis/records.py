@@ -520,10 +520,10 @@ def _deleted(partition: Partition, offset: int, extent: RedisStreamInfo) -> Posi
     topic, number = partition
     what = (
         f"another program has deleted the entry {id_of(extent.deleted)}, and maybe earlier ones, before this consumer read it "
-        f"(XDEL). To continue, run: bothends consumers reset CONSUMER --topic {topic} --partition {number} --to "
-        f"{extent.deleted + 1}"
+        "(XDEL)"
     )
-    return PositionLost(topic, number, position=offset, low=extent.deleted + 1, high=extent.high, what=what)
+    resume = extent.deleted + 1
+    return PositionLost(topic, number, position=offset, low=resume, high=extent.high, what=what, resume=resume)
 
 
 def _read_owner(group: str, text: bytes) -> DatabaseId:

@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from bothends.core import consequences
 from bothends.admin.console import actor, console
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, columns_for_rows, echo, say, table, with_app
@@ -49,7 +50,7 @@ def list_(
     if forgotten := sum(verified["forgotten"] for verified in report["verified"]):
         say(
             f"the producer's database was restored and no longer has the manifests for {forgotten} of these events; resend "
-            "all the others, then run `bothends missing dismiss CONSUMER`"
+            f"all the others, then run `bothends missing dismiss CONSUMER` ({consequences.DISMISS})"
         )
     if report["repairs"]:
         say("to resend the events, run this in the application that publishes them:")

@@ -3,6 +3,7 @@
 import math
 from collections.abc import Callable, Collection, Sequence
 
+from bothends.core import consequences
 from bothends.base.events import queue_of, topic_of
 from bothends.errors import ConfigError
 from bothends.service import Consumer, Handler, Service, name_of
@@ -127,5 +128,5 @@ def _moved_handler_error_on_queues(name: str, type_: str, other: str) -> ConfigE
         f"consumer {name} would miss each {type_!r} that is only in the queue of {other}, and repeat those that were in both; "
         f"leave the handler in {other}. To move it, stop the relays, let {other} finish its backlog, parked messages and dead "
         f"letters, stop its workers, and empty the queue of {name} at the broker. Then run `bothends consumers forget "
-        f"{other}`, or if that consumer stays, give the function a new name"
+        f"{other}`, or if that consumer stays, give the function a new name. {consequences.FORGET}"
     )

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 
+from bothends.core import consequences
 from bothends.base.config.urls import address_of
 from bothends.base.registry import ConfluentRegistryClient
 from bothends.brokers.contract import Broker, DatabaseId, Lag, StartAt
@@ -99,7 +100,7 @@ def _renamed_consumer_error(consumer: Consumer, name: str, known: str) -> Config
         f"declares it. If {name} is its new name, declare consumer({consumer.short_name!r}, ..., aliases=[{known!r}]): then "
         f"it continues where {known} stopped. If it is another consumer, run `bothends consumers forget {known}` first; if "
         f"{known} is still in use, name the module that declares it in include=. Otherwise events that were handled could be "
-        "handled again"
+        f"handled again. {consequences.FORGET}"
     )
 
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import TypeVar
 
+from bothends.core import consequences
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.running import runs
 from bothends.admin.topics import needs_broker, uses
@@ -72,7 +73,10 @@ _SLOT = "a replication slot has it too; let a relay publish it"
 _DEBEZIUM = "Debezium may be sending it; wait until Debezium has confirmed it"
 _RUNNING = "its handler may still store something; wait until it has ended"
 _NO_INBOX = "an inbox row cannot prevent it from being handled; let the consumer read it"
-_SAGA = "its saga may have to undo steps; let it close, or run `bothends sagas abort` or `bothends sagas resolve` first"
+_SAGA = (
+    "its saga may have to undo steps; let it close, or run `bothends sagas abort` or `bothends sagas resolve` first "
+    f"({consequences.ABORT})"
+)
 _FOREIGN = "its consumer belongs to another application; name its topic with --topic"
 
 T = TypeVar("T")

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 
+from bothends.core import consequences
 from bothends.admin.console import AdminDatabase
 from bothends.admin.keys import ConsumerReplyOutboxPair
 from bothends.base.codecs.erased import NOT_BEGUN_REPLY
@@ -58,12 +59,12 @@ class ParkedMessageDropper:
     def __init__(self, database: AdminDatabase, name: str, receiver: ConsumerReplyOutboxPair | None, value: str | None) -> None:
         if receiver is None:
             raise OperatorCommandRefused(
-                f"this application does not declare {name}; pass the application that does with --app, or run `bothends "
-                "consumers forget`"
+                f"this application does not declare {name}; pass the application that does with --app"
             )
         if receiver.declared.is_bare:
             raise OperatorCommandRefused(
-                f"{name} receives answers, which must not be lost; to end a saga, run `bothends sagas abort`"
+                f"{name} receives answers, which must not be lost; to end a saga, run `bothends sagas abort` "
+                f"({consequences.ABORT})"
             )
         self._database = database
         self._store = database.store

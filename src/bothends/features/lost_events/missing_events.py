@@ -6,6 +6,7 @@ from itertools import groupby
 from operator import itemgetter
 from typing import TypedDict
 
+from bothends.core import consequences
 from bothends.admin.console import AdminSession
 from bothends.admin.status_types import Comparison, ConsumerStatus
 from bothends.base.codecs import manifests
@@ -203,7 +204,7 @@ def problems(status: ConsumerStatus) -> list[HealthProblem]:
             continue
         otherwise = (
             f"if the broker has lost events since, {location}: `{row['resend']}`; if no more manifests will arrive: `bothends "
-            f"missing dismiss {name}`"
+            f"missing dismiss {name}` ({consequences.DISMISS})"
         )
         if row["silent_s"] > SILENT_S:
             what = f"no manifest {of} has arrived for {row['silent_s'] / 60:.0f} min, so its events may be lost too"

@@ -7,6 +7,7 @@ another worker applies that version and finds no message to wake.
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from bothends.core import consequences
 from bothends.core.consuming import DeliveryOutcome, fingerprint_of_reason
 from bothends.engine.handling.transactions.consumer_view import ConsumerRuntimeView
 from bothends.engine.handling.transactions.delivery import Delivery
@@ -53,7 +54,7 @@ def _decide_on_version_gap(
     parked = delivery.stored
     error = (
         f"{entity.key!r:.200} has version {version}, but version {applied + 1} has not been handled: redrive or resend it, or "
-        "skip it with `bothends keys advance`"
+        f"skip it with `bothends keys advance` ({consequences.ADVANCE})"
     )
     stored = delivery.to_stored(reason=_GAP, error=error, fingerprint="")
     stored = stored._replace(queue=entity.gap_key(version, delivery.name), fingerprint=fingerprint_of_reason(_GAP, stored.type))
