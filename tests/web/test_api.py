@@ -207,13 +207,6 @@ def test_a_caused_event_is_found_after_it_has_left_the_outbox(shop: Shop) -> Non
     assert f'<b>Caused</b> <a href="/message?q={caused}">' in shop.client().get("/message?q=first").text
 
 
-@one_store
-def test_a_key_that_has_retried_for_an_hour_is_not_all_is_well(new_shop: Shop) -> None:
-    new_shop.shelf.block(state="retrying")
-    new_shop.shelf.sql("update {s}.blocked_keys set since = since - 3600")
-    assert f"More than a minute behind: {STOCK}" in new_shop.client().get("/").text
-
-
 def test_lists_come_in_pages(shop: Shop) -> None:
     client = shop.client()
     first = client.get("/api/dead-letters", params={**CAUSE, "limit": 1}).json()

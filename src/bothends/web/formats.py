@@ -22,10 +22,12 @@ from urllib.parse import urlencode
 import jinja2
 
 from bothends.base.config.settings import DECLARED
+from bothends.core import consequences
 from bothends.core.command_texts import argument, code_apart
 from bothends.core.display import escape_for_terminal, size
 from bothends.core.sources import is_normal_reason, shown_reason
 from bothends.errors import hint
+from bothends.web.consumer_states import is_alerting, split_by_trouble, state_of
 
 _TYPES = {"css": "text/css", "js": "text/javascript", "svg": "image/svg+xml", "txt": "text/plain"}
 _FRAME = re.compile(r'^[ |]* File "(.*)", line (\d+), in (.*)(?:\n[ |]* {4}(?!File ")(\S.*))?', re.MULTILINE)
@@ -124,8 +126,9 @@ def _templates() -> jinja2.Environment:
         by_hour=by_hour,
         runs=runs,
     )
-    environment.tests["behind"] = behind
-    environment.globals.update(timedelta=timedelta, declared=DECLARED)
+    environment.filters.update(state_of=state_of, split_by_trouble=split_by_trouble)
+    environment.tests["alerting"] = is_alerting
+    environment.globals.update(timedelta=timedelta, declared=DECLARED, consequences=consequences)
     return environment
 
 
@@ -208,12 +211,6 @@ def curve(points: Sequence[tuple[float, int]]) -> str:
     length_s = points[0][0] or 1
     top = max(10, *(value for _, value in points))
     return " ".join(f"{100 - 100 * age / length_s:.1f},{29 - 26 * value / top:.1f}" for age, value in points)
-
-
-def behind(consumer: Mapping[str, Any]) -> bool:
-    """Returns whether a consumer is over a minute behind, by its lag or by retries. ``health`` does not report that."""
-    retrying_s = consumer["key_ages_s"].get("retrying") or 0
-    return bool((consumer["lag"] or 0) > 60 * max(1, consumer["processed_per_s"]) or retrying_s > 60)
 
 
 def by_hour(hours: Sequence[Mapping[str, int]]) -> list[int]:

@@ -1,0 +1,85 @@
+"""The overview and the list of consumers show trouble first, and apart from the healthy consumers."""
+
+import re
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from bothends.admin import mutes
+from bothends.admin.console import AdminSession
+from bothends.engine.repairs.audit import AuditActor
+from bothends.service.application import of
+from tests.web.conftest import one_store
+from tests.web.shop import STOCK, Shop
+
+pytestmark = one_store
+HEALTHY = [f"inventory.c{number:02}" for number in range(30)]
+_ROW = re.compile(r'<tr><td><a href="/consumer\?[^"]*">([^<]*)</a>.*?<span class="badge (\w+)">([^<]*)<')
+
+
+@pytest.fixture
+def crowd(new_shop: Shop) -> Shop:
+    """Thirty healthy consumers, all of which come before the declared one in the alphabet."""
+    for name in (*HEALTHY, STOCK):
+        new_shop.shelf.consumer(name)
+    new_shop.shelf.sql("update {s}.consumers set seen_at = {in:day_s}", day_s=86_400)
+    return new_shop
+
+
+def tables(shop: Shop, path: str) -> list[list[tuple[str, str, str]]]:
+    """Returns the name, colour and state of each row in the page's tables of consumers."""
+    return list(filter(None, map(_ROW.findall, shop.client().get(path).text.split("<table>"))))
+
+
+def test_a_consumer_with_a_finding_is_red_and_stands_apart(crowd: Shop) -> None:
+    green = [(name, "good", "running") for name in HEALTHY]
+    assert tables(crowd, "/consumers") == [[*green, (STOCK, "good", "running")]]
+    crowd.letter("m1", b"k1")
+    assert tables(crowd, "/consumers") == [[(STOCK, "bad", "dead letters")], green]
+    assert tables(crowd, "/") == [[(STOCK, "bad", "dead letters")], green[:8]]
+    assert '<a href="/consumers">22 more consumers</a>' in crowd.client().get("/").text
+
+
+def test_the_overview_omits_no_consumer_that_is_in_trouble(crowd: Shop) -> None:
+    crowd.shelf.sql("update {s}.consumers set paused = true where name != :name", name=STOCK)
+    crowd.letter("m1", b"k1")
+    assert tables(crowd, "/") == [[(STOCK, "bad", "dead letters"), *((name, "warn", "paused") for name in HEALTHY)]]
+    assert re.findall(r'<h2><a href="/consumer\?[^"]*">([^<]*)', crowd.client().get("/").text) == [STOCK, *HEALTHY]
+
+
+def test_a_consumers_own_page_says_what_is_wrong(crowd: Shop) -> None:
+    crowd.letter("m1", b"k1")
+    page = crowd.client().get("/consumer", params={"consumer": STOCK}).text
+    assert "1 dead letter of 1 cause" in page
+    assert "keeping up" not in page
+
+
+def test_a_consumer_that_retries_is_not_green_but_needs_no_attention(crowd: Shop) -> None:
+    crowd.shelf.block(state="retrying")
+    crowd.shelf.parked("m1")
+    [rows] = tables(crowd, "/")
+    assert rows[0] == (STOCK, "soft", "retrying")
+    assert "All is well" in crowd.client().get("/").text
+
+
+def test_a_consumer_without_workers_and_without_work_is_not_red(crowd: Shop) -> None:
+    crowd.shelf.sql("update {s}.consumers set seen_at = {ago:hour_s} where name = :name", hour_s=3_600, name=STOCK)
+    [rows] = tables(crowd, "/consumers")
+    assert (STOCK, "soft", "no worker") in rows
+
+
+def test_a_muted_problem_does_not_make_its_consumer_green(crowd: Shop) -> None:
+    crowd.letter("m1", b"k1")
+    console = AdminSession(of(crowd.service))
+    mutes.mute(console.databases(), "dead_letters", STOCK, datetime.now(UTC) + timedelta(days=1), AuditActor("anna", "known"))
+    console.close()
+    assert tables(crowd, "/")[0] == [(STOCK, "soft", "muted")]
+    assert "All is well" not in crowd.client().get("/").text
+
+
+def test_warnings_come_after_the_findings(crowd: Shop) -> None:
+    crowd.letter("m1", b"k1")
+    crowd.shelf.letter("m2", consumer="elsewhere.mail")
+    crowd.shelf.sql("update {s}.consumers set seen_at = {ago:hour_s} where name = 'elsewhere.mail'", hour_s=3_600)
+    page = crowd.client().get("/").text
+    assert page.index("ValueError: no") < page.index("<b>elsewhere.mail</b>")
