@@ -20,6 +20,7 @@ def rolled_back(bothends: Cli, shelf: Shelf) -> None:
     """A consumer has handled one event, and is no longer declared. A second event waits for it."""
     bothends("topics", "create")
     shelf.inbox("m1", "p", consumer=LOYALTY)
+    shelf.sql("update {s}.consumers set seen_at = {ago:hour_s}", hour_s=3_600)
     broker = open_broker("embedded:///events.db")
     publish(broker, [Outgoing("orders.events", b"k", b"{}", [])])
     for partition in (0, 1):
@@ -37,7 +38,8 @@ def test_after_a_rollback_health_advises_to_keep_the_consumer(bothends: Cli) -> 
 
 @pytest.mark.usefixtures("rolled_back")
 def test_status_says_what_the_return_of_a_forgotten_consumer_repeats(bothends: Cli) -> None:
-    assert TWICE in bothends("status").partition(f"bothends consumers forget {LOYALTY}")[2]
+    _, consequence = bothends("status").split(f"bothends consumers forget {LOYALTY}")
+    assert TWICE in consequence
 
 
 @pytest.mark.usefixtures("rolled_back")

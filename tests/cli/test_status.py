@@ -86,6 +86,40 @@ def test_only_some_ignored_types_are_printed(bothends: Cli, shelf: Shelf) -> Non
     assert len(bothends.json("status")["consumers"][0]["ignored_types"]) == 7
 
 
+def test_types_that_working_consumers_ignore_take_one_line(bothends: Cli, shelf: Shelf) -> None:
+    bothends("topics", "create")
+    numbers = [shelf.consumer(f"inventory.c{n:02}") for n in range(23)]
+    for number in numbers:
+        shelf.run(shelf.store.inbox.saw(number, "received", ["order.created"]))
+    before = bothends("status").splitlines()
+    for number in numbers:
+        shelf.run(shelf.store.inbox.saw(number, "ignored", ["order.paid", "order.shipped"]))
+    [added] = [line for line in bothends("status").splitlines() if line not in before]
+    assert added == "23 consumers ignored types without a handler (see --json): order.paid, order.shipped"
+
+
+def test_few_of_the_consumers_that_have_only_ignored_events_are_named(bothends: Cli, shelf: Shelf) -> None:
+    for n in range(23):
+        shelf.run(shelf.store.inbox.saw(shelf.consumer(f"inventory.c{n:02}"), "ignored", ["order.paid"]))
+    subjects = [line.partition(" ignored")[0] for line in bothends("status").splitlines() if "ignored types" in line]
+    assert subjects == ["inventory.c00", "inventory.c01", "inventory.c02", "20 other consumers"]
+    assert "consumers reset" not in bothends.out
+
+
+def test_a_consumer_with_a_finding_is_named_above_the_table_and_comes_first(bothends: Cli, shelf: Shelf) -> None:
+    bothends("topics", "create")
+    for n in range(29):
+        shelf.consumer(f"inventory.c{n:02}")
+    assert "needs attention" not in bothends("status")
+    shelf.parked("w1", consumer="inventory.c17")
+    shelf.sql("update {s}.parked set reason = 'waiting'")
+    shelf.sql("update {s}.consumers set seen_at = {in:day_s}", day_s=86_400)
+    shelf.letter("m1")
+    summary, _, *rows = bothends("status").partition("\n\n")[2].splitlines()
+    assert summary == "needs attention: inventory.stock (dead_letters); `bothends health` shows what to do"
+    assert [row.split("\t")[0] for row in rows[:3]] == ["inventory.stock", "inventory.c17", "inventory.c00"]
+
+
 def test_a_message_that_is_exclusive_for_its_whole_run_is_named(bothends: Cli, shelf: Shelf) -> None:
     inbox, number = shelf.store.inbox, shelf.consumer("inventory.stock")
     for id, lapses, alone in (("brief", 1, True), ("lapsed", 2, False), ("voided", 2, True), ("whole", 2, True)):

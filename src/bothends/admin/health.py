@@ -6,6 +6,7 @@ from typing import Literal
 
 from bothends.admin.hooks import StatusHooks
 from bothends.admin.status_types import AppStatus, ConsumerNumbers, ConsumerStatus, OutboxNumbers
+from bothends.core import consequences
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.display import amount, size
 from bothends.core.message_names import CELERY_TOPICS
@@ -112,7 +113,7 @@ def of_outbox(name: str, status: OutboxNumbers) -> list[HealthProblem]:
                 "slot_lost",
                 f"slot {lost['slot']} was lost ({lost['why']}): messages that were added between the write-ahead log "
                 f"positions {lost['after']} and {lost['until']}, before {lost['at']}, may not have been published",
-                "add the missing events again, using your application's data; this finding is reported for seven days",
+                f"{consequences.ADD_AGAIN}; this finding is reported for seven days",
                 where=name,
             )
         )
@@ -295,10 +296,7 @@ def _no_worker(name: str, status: ConsumerStatus) -> list[HealthProblem]:
                 f"{waits}, and no worker has been alive for {seen_age_s:.0f} s",
                 "start `bothends work`, and check the previous worker's log output to find out why it exited"
                 if status.get("declared", True)
-                else "this application does not declare the consumer. If it was renamed or removed, declare it again under "
-                "this name until its messages are handled (it then also handles the messages that its successor has "
-                f"handled), or abandon them with `bothends consumers forget {name} --unhandled`; otherwise start "
-                "`bothends work` in the application that declares it",
+                else _advise_on_undeclared(name),
                 seen_age_s,
                 where=name,
             )
@@ -316,6 +314,17 @@ def _no_worker(name: str, status: ConsumerStatus) -> list[HealthProblem]:
     return results
 
 
+def _advise_on_undeclared(name: str) -> str:
+    """Returns the fix for an undeclared consumer that has messages but no worker. The harmless choices come first."""
+    return (
+        "this application does not declare the consumer. If a rollback removed it, keep it and mute this finding: when it is "
+        "deployed again, it continues where it stopped. If another application declares it, start `bothends work` there. If "
+        "it was renamed or removed permanently, declare it again under this name until its messages are handled (it then also "
+        f"handles the messages that its successor has handled), or abandon them with `bothends consumers forget {name} "
+        f"--unhandled`. {consequences.FORGET}"
+    )
+
+
 def _position_lost(name: str, status: ConsumerStatus) -> list[HealthProblem]:
     """Finds a consumer whose position points to records that the broker has deleted."""
     results = []
@@ -325,7 +334,7 @@ def _position_lost(name: str, status: ConsumerStatus) -> list[HealthProblem]:
                 "position_lost",
                 "the broker no longer has the records at the consumer's position in "
                 f"{', '.join(status['positions_lost'][:10])}: events may be lost",
-                f"`bothends consumers reset {name} --to earliest`, and {_repair_of_loss(name, status)}",
+                f"`bothends consumers reset {name} --to earliest`, and {_repair_of_loss(name, status)}. {consequences.REWIND}",
                 where=name,
             )
         )
@@ -353,7 +362,7 @@ def _repair_of_loss(name: str, status: ConsumerStatus) -> str:
     return (
         f"`bothends missing list --consumer {name}` lists the lost events whose manifests have arrived"
         if status.get("verified")
-        else "add the missing events again, using your application's data"
+        else consequences.ADD_AGAIN
     )
 
 

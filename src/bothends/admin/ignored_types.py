@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from bothends.core import consequences
 from bothends.base.events import topic_of
+from bothends.core import consequences
 from bothends.service import Consumer
 from bothends.stores import coverage, worker_types
 from bothends.stores.consumers import WORKER_GONE_S, StoredConsumer, reset_ages_s, seen

@@ -2,12 +2,12 @@
 
 from typing import Any, NamedTuple
 
-from bothends.core import consequences
 from bothends.admin import open_calls
 from bothends.admin.console import AdminSession
 from bothends.admin.dead_letters import record_of
 from bothends.base.codecs.requests import REPLY_TO, EncodedReply, dead_letter_failure, failure
 from bothends.base.config.resolving import need_source
+from bothends.core import consequences
 from bothends.core.content_hash import content_hash
 from bothends.core.display import at_least, shown, with_capped
 from bothends.core.error_texts import describe_error

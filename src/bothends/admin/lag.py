@@ -12,6 +12,7 @@ from bothends.admin.health import unreachable
 from bothends.admin.status_types import ConsumerStatus
 from bothends.base.events import queue_of
 from bothends.brokers.contract import Broker, Lag, queues_for
+from bothends.core import consequences
 from bothends.core.capacity import drain_s
 from bothends.core.display import amount, rounded
 from bothends.engine.repairs.audit import consumer_row
@@ -47,8 +48,9 @@ def _advise_forgetting(consumer: ConsumerStatus) -> None:
     for trouble in consumer["troubles"]:
         if trouble["kind"] == "topic_unavailable":
             trouble["fix"] = (
-                "this application does not declare the consumer. If it was removed, run `bothends consumers forget "
-                f"{consumer['consumer']}`; otherwise check its topics in the application that declares it"
+                "this application does not declare the consumer. If it was removed permanently, run `bothends consumers "
+                f"forget {consumer['consumer']}`; otherwise check its topics in the application that declares it. "
+                f"{consequences.FORGET}"
             )
 
 

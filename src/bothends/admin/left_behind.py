@@ -8,9 +8,9 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from typing import Literal
 
-from bothends.core import consequences
 from bothends.admin import causes
 from bothends.admin.console import AdminDatabase, AdminSession
+from bothends.core import consequences
 from bothends.core.display import amount
 from bothends.core.message_names import TASK_TYPE
 from bothends.service import Consumer

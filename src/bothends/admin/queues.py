@@ -23,7 +23,10 @@ from bothends.stores.consumers import StoredConsumer
 from bothends.stores.operations import outbox_counts
 from bothends.stores.troubles import HealthProblem, backlog_old
 
-UNREAD_FIX = "delete the queue at the broker once no running release reads it, or let the consumer read that topic again"
+UNREAD_FIX = (
+    "delete the queue at the broker once no running release reads it (its messages are then lost, also for a rollback), or let "
+    "the consumer read that topic again"
+)
 
 
 class ConsumerQueue(NamedTuple):

@@ -27,6 +27,7 @@ from bothends.admin.status_types import (
 from bothends.base.codecs.manifests import group_for
 from bothends.base.config.urls import mask
 from bothends.brokers.contract import Broker
+from bothends.core import consequences
 from bothends.errors import BothendsError, ConfigError, PublishError
 from bothends.service import Consumer, Service
 from bothends.stores import receipts
@@ -293,6 +294,6 @@ def _find_failover_losses(
             "broker_lost_events",
             f"a failover or a restore of the broker {what}",
             ("" if lost else "a failover to a synchronous standby loses nothing; otherwise ")
-            + "add the missing events again, using your application's data; this finding is reported for seven days",
+            + f"{consequences.ADD_AGAIN}; this finding is reported for seven days",
         )
     ]

@@ -19,7 +19,7 @@ from bothends.admin.queues import has_foreign_positions, left_behind
 from bothends.admin.topics import forget_manifests
 from bothends.base.config.urls import mask
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
-from bothends.cli.output import as_json, ask, fields, note_open_calls, progress, say, table
+from bothends.cli.output import as_json, ask, fields, note, note_open_calls, progress, say, table
 from bothends.core.display import amount, with_capped
 from bothends.engine.repairs.audit import consumer_row
 from bothends.engine.repairs.errors import OperatorCommandRefused
@@ -75,7 +75,8 @@ def drop_(
         say(f"{count} left ({why}): {WHY_LEFT[why]}")
     if report.listed:
         table(("why", "key", "id", "type"), report.listed)
-    reset = ". To skip all of them, stop the workers and run `bothends consumers reset --to latest`" if can_reset else ""
+    skip = ". To give up all of them, stop the workers and run `bothends consumers reset --to latest`"
+    reset = skip if can_reset else ""
     say(f"messages that are still in the broker are not dropped: run this command again once workers have fetched them{reset}")
 
 
@@ -167,6 +168,8 @@ def forget_(
 
     This deletes the consumer's inbox rows, parked messages, dead letters and records of external calls, and its consumer group
     with the offsets. The events that it emitted and the audit log are kept. Stop the consumer's workers first.
+
+    If a later release declares the consumer again, as after a rollback, it handles the retained events a second time.
     """
     with console(app_) as app_console:
         service, row = operations.forgettable(app_console, consumer)
@@ -188,6 +191,7 @@ def forget_(
         if queued is None:
             report["stays"] = f"{stays}; if this database has replaced the other one, add --adopt"
         note_open_calls([] if row is None else database.ask(open_calls.of_consumer(database.store.admin, row.id)))
+        note(operations.repeats_after_forget(app_console, service, name, row))
         refusal = operations.unhandled_work(name, counts, owed) if counts and not unhandled else None
         if dry_run:
             report["refusal"] = refusal and hint(refusal)
@@ -198,9 +202,7 @@ def forget_(
             return
         if refusal:
             raise OperatorCommandRefused(refusal)
-        loop = row is not None and row.loop
-        warning = "If code still calls inbox.add with this name, duplicates will take effect again. " if loop else ""
-        warning += f"Note: {report['stays']}. " if queued is None else ""
+        warning = f"Note: {report['stays']}. " if queued is None else ""
         ask(f"{warning}Forget {name}" + "".join(f", {count} {kind}" for kind, count in counts.items() if count) + "?", yes)
         # Leave the broker alone in three cases: a job reads no topic, the group of an application's own consumer loop belongs
         # to that application, and the group of a copied database belongs to the original.

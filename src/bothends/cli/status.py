@@ -20,13 +20,16 @@ from bothends.cli.limits import describe_wait
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import app_options, as_json, copyable, duration, echo, note, say, table
 from bothends.compat import json_fields
+from bothends.core import consequences
 from bothends.core.display import amount, size
 from bothends.core.sources import POLLING_IS_NORMAL, is_normal_reason, shown_reason
 from bothends.features.outages.status_hooks import describe_outage
 from bothends.features.wiring import status_hooks
 from bothends.service.application import load
+from bothends.stores.troubles import HealthProblem
 
-_TYPES_SHOWN = 5
+_NAMES_SHOWN = 5
+_IGNORING_SHOWN = 3
 
 
 def status(app: AppArgument = None, app_option: AppOption = None, service: ServiceOption = None, json: Json = False) -> None:
@@ -36,8 +39,8 @@ def status(app: AppArgument = None, app_option: AppOption = None, service: Servi
     the unread messages at the broker (lag), the messages that are stored for a later retry (parked), the keys that a dead
     letter blocks (held), the dead letters, and the estimated time to drain the backlog. Long-running handlers are listed too.
 
-    Consumers with messages that wait for a limit or an outage come first, with the number of those messages in the `drained`
-    column.
+    Consumers for which `bothends health` reports a problem come first. Those with messages that wait for a limit or an outage
+    follow, with the number of those messages in the `drained` column.
     """
     with console(app or app_option) as app_console:
         numbers = read(app_console, service, status_hooks())
@@ -51,17 +54,12 @@ def status(app: AppArgument = None, app_option: AppOption = None, service: Servi
         else:
             _print_outbox(outbox)
     say()
-    _print_consumers(numbers, app or app_option)
+    _print_consumers(numbers, ProblemWatch(app_console.app, status_hooks(), service).look(numbers).findings, app or app_option)
     for consumer in numbers["consumers"]:
-        _print_details(consumer, app or app_option)
+        _print_details(consumer)
+    _print_ignored_types(numbers["consumers"])
     print_long_runs(numbers["consumers"], app or app_option)
     _print_verified(numbers["consumers"], keeps=keeps)
-    for group, records in numbers["abandoned"].items():
-        say(
-            f"group {group} has no live worker, so the broker keeps {amount(records, 'record')} that it has not read; if its "
-            "consumer was removed permanently, run: bothends consumers forget "
-            f"{shlex.quote(group)}{app_options(app or app_option)}"
-        )
     already_printed = {f"{outbox['name']}: {outbox['error']}" for outbox in numbers["outboxes"] if "error" in outbox}
     for problem in numbers["problems"]:
         if problem not in already_printed:
@@ -90,9 +88,14 @@ def _print_outbox(outbox: OutboxStatus) -> None:
     )
 
 
-def _print_consumers(numbers: AppStatus, app: str | None) -> None:
-    """Prints the table of consumers, with the most waiting messages first, and names the consumers that no worker of this
-    application serves."""
+def _print_consumers(numbers: AppStatus, findings: Sequence[HealthProblem], app: str | None) -> None:
+    """Prints the table of consumers, and names those that need attention or that no worker of this application serves. The
+    table begins with the consumers that have findings, and then with those that have the most waiting messages."""
+    kinds: dict[str, dict[str, None]] = {consumer["consumer"]: {} for consumer in numbers["consumers"]}
+    for finding in findings:
+        kinds.get(finding.where, {})[finding.kind] = None
+    if troubled := [f"{name} ({', '.join(found)})" for name, found in kinds.items() if found]:
+        say(f"needs attention: {_first_names(troubled)}; {copyable('`bothends health`', app)} shows what to do")
     table(
         ("consumer", "lag", "handled/s", "drained", "parked keys", "parked", "held", "dead", "oldest dead", "owner"),
         [
@@ -108,7 +111,7 @@ def _print_consumers(numbers: AppStatus, app: str | None) -> None:
                 duration(c["oldest_dead_age_s"]),
                 c["owner"],
             ]
-            for c in sorted(numbers["consumers"], key=lambda consumer: -consumer["waiting"])
+            for c in sorted(numbers["consumers"], key=lambda consumer: (not kinds[consumer["consumer"]], -consumer["waiting"]))
         ],
         empty="consumers: not known" if any("error" in o for o in numbers["outboxes"]) else "no consumers are declared",
     )
@@ -118,17 +121,29 @@ def _print_consumers(numbers: AppStatus, app: str | None) -> None:
     for state, never in (("no worker is alive", False), ("never started", True)):
         if names := [consumer["consumer"] for consumer in idle if (consumer["worker_seen_age_s"] is None) is never]:
             say(f"{state}: {', '.join(names)}")
-    if names := [consumer["consumer"] for consumer in numbers["consumers"] if not consumer["declared"]]:
+    _print_undeclared(numbers, app)
+    for left in numbers["left_behind"]:
+        say(f"{left['where']}: {left['what']}")
+
+
+def _print_undeclared(numbers: AppStatus, app: str | None) -> None:
+    """Names the consumers and consumer groups that the application does not declare, and says how to remove them."""
+    for group, records in numbers["abandoned"].items():
+        say(f"group {group} has no live worker, so the broker keeps {amount(records, 'record')} that it has not read")
+    undeclared = [consumer for consumer in numbers["consumers"] if not consumer["declared"]]
+    if names := [consumer["consumer"] for consumer in undeclared]:
         say(f"not declared in this application: {', '.join(names)}")
+    names += numbers["abandoned"].keys() - {consumer["group"] for consumer in undeclared}
+    if names:
         name = shlex.quote(names[0]) if len(names) == 1 else "NAME"
-        say(f"  if a consumer was removed permanently, run: bothends consumers forget {name}{app_options(app)}")
-    for finding in numbers["left_behind"]:
-        say(f"{finding['where']}: {finding['what']}")
+        say(
+            f"  if a consumer was removed permanently, run: bothends consumers forget {name}{app_options(app)}\n"
+            f"  {consequences.FORGET}"
+        )
 
 
-def _print_details(consumer: ConsumerStatus, app: str | None) -> None:
-    """Prints the details of a consumer's status that have no column in the table: its job, problems, waits and ignored
-    types."""
+def _print_details(consumer: ConsumerStatus) -> None:
+    """Prints the details of a consumer's status that have no column in the table: its job, problems and waits."""
     if job := consumer.get("job"):
         unfinished = f"; open: {_run_time(job, job['open'])} {job['error']}".rstrip() if job["open"] else ""
         say(
@@ -153,12 +168,22 @@ def _print_details(consumer: ConsumerStatus, app: str | None) -> None:
             f"{consumer['consumer']} runs message {run['id']!r} exclusively, for {duration(run['age_s'])} so far: the process "
             "crashed repeatedly while handling this message, so its other handlers wait until the message is finished"
         )
-    if ignored := [f"{entry['type']} ({duration(entry['age_s'])} ago)" for entry in consumer["ignored_types"]]:
+
+
+def _print_ignored_types(consumers: Sequence[ConsumerStatus]) -> None:
+    """Sums up the ignored event types in one line, since consumers of a shared topic ignore most types on purpose. A few
+    consumers get a line of their own if a handler has received nothing, because its type may be wrong."""
+    ignoring = [consumer for consumer in consumers if consumer["ignored_types"]]
+    named = [c for c in ignoring if c["never_received_types"] or not c["received_types"]][:_IGNORING_SHOWN]
+    for consumer in named:
+        ignored = [f"{entry['type']} ({duration(entry['age_s'])} ago)" for entry in consumer["ignored_types"]]
         missing = consumer["never_received_types"]
-        never_received = f"; never received: {_first_types(missing)}" if missing else ""
-        say(f"{consumer['consumer']} ignored types without a handler: {_first_types(ignored)}{never_received}")
-        command = f"bothends consumers reset {consumer['consumer']} --to earliest{app_options(app)}"
-        say(f"  to handle these events after you add a handler: {command}")
+        never_received = f"; never received: {_first_names(missing, ' (see --json)')}" if missing else ""
+        say(f"{consumer['consumer']} ignored types without a handler: {_first_names(ignored, ' (see --json)')}{never_received}")
+    if others := [consumer for consumer in ignoring if consumer not in named]:
+        types = sorted({entry["type"] for consumer in others for entry in consumer["ignored_types"]})
+        count = amount(len(others), "other consumer" if named else "consumer")
+        say(f"{count} ignored types without a handler (see --json): {_first_names(types)}")
 
 
 def _run_time(job: JobStatus, run_id: str) -> str:
@@ -204,9 +229,9 @@ def _note_warnings(numbers: AppStatus, app: str | None) -> None:
         note(f"{warning['where']}: {warning['what']}; {copyable(warning['fix'], app)}")
 
 
-def _first_types(types: list[str]) -> str:
-    more = len(types) - _TYPES_SHOWN
-    return ", ".join(types[:_TYPES_SHOWN]) + (f" and {more} more (see --json)" if more > 0 else "")
+def _first_names(names: list[str], if_more: str = "") -> str:
+    more = len(names) - _NAMES_SHOWN
+    return ", ".join(names[:_NAMES_SHOWN]) + (f" and {more} more{if_more}" if more > 0 else "")
 
 
 def _print_sources(outbox: OutboxStatus) -> None:

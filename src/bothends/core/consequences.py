@@ -9,7 +9,10 @@ FORGET = (
     "retained events a second time"
 )
 """Follows ``consumers forget``."""
-REWIND = "Add --dry-run first: events that the inbox does not record are handled, even if they were skipped or handled before"
+REWIND = (
+    "Preview the reset with --dry-run: every event that is not in the inbox is handled, even if it was skipped or handled "
+    "before"
+)
 """Follows ``consumers reset`` to an earlier position."""
 ADD_AGAIN = (
     "add the missing events again, using your application's data (an event with a new id takes effect a second time in each "

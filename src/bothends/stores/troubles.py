@@ -9,8 +9,8 @@ from contextlib import closing
 from hashlib import sha256
 from typing import NamedTuple
 
-from bothends.core import consequences
 from bothends.base.config.urls import mask
+from bothends.core import consequences
 from bothends.core.error_texts import describe_error
 from bothends.core.times import unix_of
 from bothends.errors import BothendsError, ConfigError, PositionLost, PublishError

@@ -7,10 +7,10 @@ from typing import Annotated
 
 import typer
 
-from bothends.core import consequences
 from bothends.admin.console import actor, console
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, columns_for_rows, echo, say, table, with_app
+from bothends.core import consequences
 from bothends.core.display import amount
 from bothends.features.lost_events import missing_events
 

@@ -3,8 +3,8 @@
 import math
 from collections.abc import Callable, Collection, Sequence
 
-from bothends.core import consequences
 from bothends.base.events import queue_of, topic_of
+from bothends.core import consequences
 from bothends.errors import ConfigError
 from bothends.service import Consumer, Handler, Service, name_of
 from bothends.stores.consumers import StoredConsumer, applications, functions_of, reading_history, reset_ages_s, seen

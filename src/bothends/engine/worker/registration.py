@@ -14,12 +14,12 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 
-from bothends.core import consequences
 from bothends.base.config.urls import address_of
 from bothends.base.registry import ConfluentRegistryClient
 from bothends.brokers.contract import Broker, DatabaseId, Lag, StartAt
 from bothends.brokers.queue.subscription import check_consumer
 from bothends.compat.retry_mode import asks_to_block
+from bothends.core import consequences
 from bothends.engine.handling.running.sqlalchemy_orm import check_factory
 from bothends.engine.repairs.inbox_retention import keep_of, note_purgeable
 from bothends.engine.repairs.topic_records import has_unread

@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import TypeVar
 
-from bothends.core import consequences
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.running import runs
 from bothends.admin.topics import needs_broker, uses
@@ -20,6 +19,7 @@ from bothends.base.codecs import erased, manifests
 from bothends.base.codecs.cloudevents import is_name
 from bothends.base.codecs.requests import REPLY_TO, REQUEST_ID, REQUEST_SOURCE
 from bothends.base.system.processes import lives
+from bothends.core import consequences
 from bothends.core.display import shown
 from bothends.core.lanes import LANES, lane
 from bothends.engine.relay.records import BODY, ID, KEY, SOURCE, TOPIC, added_at, rows_to_records

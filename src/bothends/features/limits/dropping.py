@@ -5,11 +5,11 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 
-from bothends.core import consequences
 from bothends.admin.console import AdminDatabase
 from bothends.admin.keys import ConsumerReplyOutboxPair
 from bothends.base.codecs.erased import NOT_BEGUN_REPLY
 from bothends.base.codecs.requests import REPLY_TO
+from bothends.core import consequences
 from bothends.core.display import shown
 from bothends.core.limits import AppliedLimit
 from bothends.core.times import rfc3339
@@ -58,9 +58,7 @@ class ParkedMessageDropper:
 
     def __init__(self, database: AdminDatabase, name: str, receiver: ConsumerReplyOutboxPair | None, value: str | None) -> None:
         if receiver is None:
-            raise OperatorCommandRefused(
-                f"this application does not declare {name}; pass the application that does with --app"
-            )
+            raise OperatorCommandRefused(f"this application does not declare {name}; pass the application that does with --app")
         if receiver.declared.is_bare:
             raise OperatorCommandRefused(
                 f"{name} receives answers, which must not be lost; to end a saga, run `bothends sagas abort` "

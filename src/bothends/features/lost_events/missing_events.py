@@ -6,10 +6,10 @@ from itertools import groupby
 from operator import itemgetter
 from typing import TypedDict
 
-from bothends.core import consequences
 from bothends.admin.console import AdminSession
 from bothends.admin.status_types import Comparison, ConsumerStatus
 from bothends.base.codecs import manifests
+from bothends.core import consequences
 from bothends.core.display import amount
 from bothends.core.gaps import text_of
 from bothends.core.message_names import TASK_TYPE
