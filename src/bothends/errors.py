@@ -206,7 +206,8 @@ class HandlerEndedTransaction(BothendsError):
 
 
 class EffectNotAllowed(BothendsError):
-    """A handler called ``ctx.once``, ``ctx.begin`` or ``ctx.reading`` where an external call is not safe."""
+    """A handler called ``ctx.once``, ``ctx.begin`` or ``ctx.reading`` where an external call is not safe, or did something
+    that a replayable consumer does not allow."""
 
     blame = Blame.HANDLER
 

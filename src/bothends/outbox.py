@@ -15,6 +15,7 @@ from bothends.base.codecs.outbox_rows import (
     check_for_debezium,
     outbox_row,
 )
+from bothends.base.contexts import ADD_TO_OUTBOX, RUNNING, refuse_in_replayable
 from bothends.base.events import UNSET, EventId, Unset, default_topic_of
 from bothends.errors import AddError, ConfigError, InvalidEvent
 from bothends.stores import open_store
@@ -324,6 +325,8 @@ class Outbox:
         return row
 
     def _check_and_trace(self, row: OutboxRow) -> None:
+        if (run := RUNNING.get()) is not None and run.runner.config.consumer.replayable:
+            refuse_in_replayable(ADD_TO_OUTBOX, run)
         # Skip ``check`` only for a small event without headers, in table mode and without Debezium. ``is not False`` also
         # catches None: the first event must go through ``check``, which reads the setting ``relay_source``.
         if self._by_message is not False or self._debezium or row.headers or len(row.body or b"") > SMALL:

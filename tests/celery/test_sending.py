@@ -244,3 +244,29 @@ def test_a_wrong_setting_is_explained(on_redis):
     assert "give the dotted path of the Celery application" in on_redis.manage("check", status=1)
     on_redis.settings('BOTHENDS["CELERY"] = "shop.celery_app"')
     assert "Celery application" in on_redis.manage("check", status=1)
+
+
+def test_the_handler_of_a_replayable_consumer_cannot_call_a_task(on_redis):
+    on_redis.migrate()
+    on_redis.script("""
+        from dataclasses import make_dataclass
+        from bothends import Retry, Service, event
+        from bothends.testing import Harness
+
+        Placed = event("order.placed", key="order")(make_dataclass("Placed", [("order", str)]))
+        reports = Service("reports")
+
+        @reports.consumer("totals", replayable=True, retry=Retry(attempts=1)).handle(Placed)
+        def count(placed):
+            note.apply_async([placed.order], outbox=False)
+
+        with Harness(reports) as harness:
+            db = harness.connection()
+            db.execute("begin")
+            reports.outbox.add(db, Placed("1"))
+            db.execute("commit")
+            harness.settle()
+            [letter] = harness.dead
+        assert "cannot call Celery tasks" in letter.error, letter.error
+    """)
+    assert sent_directly(on_redis) == []

@@ -4,6 +4,7 @@ import uuid
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
+from bothends.admin import replays
 from bothends.admin.console import AdminSession
 from bothends.admin.left_behind import REMEDY, describe_owed, is_replaced
 from bothends.core.display import amount
@@ -69,6 +70,8 @@ def set_paused(admin: AdminSteps, name: str, paused: bool, actor: AuditActor) ->
     """Pauses or resumes a consumer. Resuming also makes its open circuits probe at once. Returns False, and writes no audit
     row, if nothing has changed."""
     row = yield from consumer_row(admin, name)
+    if not paused:
+        yield from replays.refuse_if_unfinished(admin, row)
     is_switched = yield from consumer_rows.set_paused(admin, row.id, paused)
     probes = not paused and (yield from outage_rows.probe_now(admin, row.id))
     if not (is_switched or probes):

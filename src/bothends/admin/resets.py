@@ -90,6 +90,13 @@ def moves(
     broker: Broker, consumer: StoredConsumer, topics: Sequence[str], to: StartAt | int, partition: int | None
 ) -> list[PartitionOffsetChange]:
     """Returns the old and the new position of each partition that is not yet at the target."""
+    return [move for move in targets(broker, consumer, topics, to, partition) if move.lag.position != move.to]
+
+
+def targets(
+    broker: Broker, consumer: StoredConsumer, topics: Sequence[str], to: StartAt | int, partition: int | None
+) -> list[PartitionOffsetChange]:
+    """Returns the old and the new position of each partition, even if they are equal."""
     lags = [lag for lag in broker.lag(consumer.group, topics) if partition in (None, lag.partition)]
     if not lags:
         raise ConfigError(f"the broker has no such partition of {', '.join(topics) or 'any topic'}")
@@ -105,8 +112,7 @@ def moves(
         starts = {Partition(lag.topic, lag.partition): to}
     else:
         starts = broker.starts(topics, to)
-    changes = [PartitionOffsetChange(lag, starts[Partition(lag.topic, lag.partition)]) for lag in lags]
-    return [move for move in changes if move.lag.position != move.to]
+    return [PartitionOffsetChange(lag, starts[Partition(lag.topic, lag.partition)]) for lag in lags]
 
 
 def effect(
@@ -178,11 +184,7 @@ def reset(
     Raises OperatorCommandRefused while a handler runs, even if its worker has left the group. A run that this check misses,
     such as that of a frozen worker, is prevented from committing afterwards, since it would commit out of order.
     """
-    if busy := _busy_workers(database, consumer):
-        raise OperatorCommandRefused(
-            f"a handler of {consumer.name} is still running in {', '.join(busy[:3])} (host:process:start); stop the "
-            "consumer's workers, and wait until they have exited"
-        )
+    refuse_running_handlers(database, consumer)
     admin = database.store.admin
     notes = list[Note]()
     for topic in sorted({move.lag.topic for move in moves}):
@@ -197,11 +199,20 @@ def reset(
     for move in moves:
         broker.set_position(consumer.group, RecordPosition(move.lag.topic, move.lag.partition, move.to))
         # Void the start markers after each move, since the next move may fail.
-        database.transact(partial(_void_markers, database.store, consumer))
+        database.transact(partial(void_markers, database.store, consumer))
     for note in notes:
         database.transact(note)
     detail = {"moves": [move.as_json() for move in moves[:100]]}
     database.transact(lambda: audit(database.store.admin, actor, "consumers reset", consumer.name, detail))
+
+
+def refuse_running_handlers(database: AdminDatabase, consumer: StoredConsumer) -> None:
+    """Raises OperatorCommandRefused if a handler of the consumer is running."""
+    if busy := _busy_workers(database, consumer):
+        raise OperatorCommandRefused(
+            f"a handler of {consumer.name} is still running in {', '.join(busy[:3])} (host:process:start); stop the "
+            "consumer's workers, and wait until they have exited"
+        )
 
 
 def _busy_workers(database: AdminDatabase, consumer: StoredConsumer) -> list[str]:
@@ -224,7 +235,8 @@ def _busy_workers(database: AdminDatabase, consumer: StoredConsumer) -> list[str
         still &= set(database.ask(store.sessions.heartbeats()))
 
 
-def _void_markers(store: Store, consumer: StoredConsumer) -> Steps[None]:
+def void_markers(store: Store, consumer: StoredConsumer) -> Steps[None]:
+    """Keeps the runs that have begun, such as those of a frozen worker, from committing."""
     runs = yield from store.inbox.markers(consumer.id, "")
     for worker in sorted({run.worker for run in runs}):
         yield from store.inbox.void(worker, [run.id for run in runs if run.worker == worker])

@@ -55,6 +55,19 @@ PURE_CALL: ContextVar[tuple[object, list[str]] | None] = ContextVar("bothends_pu
 were given that context and never awaited."""
 RUNNING: ContextVar[_HandlerRunStateProtocol | None] = ContextVar("bothends_running", default=None)
 """The handler run that the current thread or task belongs to."""
+ADD_TO_OUTBOX = "emit events, set timers or enqueue tasks"
+"""The actions that add a row to the outbox, in the words of ``refuse_in_replayable``."""
+
+
+def refuse_in_replayable(what: str, run: _HandlerRunStateProtocol | None = None) -> None:
+    """Raises EffectNotAllowed in a handler of a replayable consumer. ``what`` is an action that a replay would repeat, and
+    ``run`` defaults to the run of the current thread or task."""
+    run = run or RUNNING.get()
+    if run is not None and not run.over and (consumer := run.runner.config.consumer).replayable:
+        raise EffectNotAllowed(
+            f"consumer {consumer.name} is replayable, so its handlers cannot {what}, which a replay would repeat; do that in a "
+            "consumer without replayable=True"
+        )
 
 
 class HandlerContextBackend(Protocol):

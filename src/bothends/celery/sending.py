@@ -12,6 +12,7 @@ from typing import Any
 
 from celery.result import AsyncResult, ResultSet
 
+from bothends.base.contexts import refuse_in_replayable
 from bothends.celery.calls import CALL_HEADER, PUBLISH_HEADER, RecordingProducer, StoredCeleryCall, publish_arguments
 from bothends.celery.database import CeleryDatabase
 from bothends.celery.transactions import CallerTransactions
@@ -49,6 +50,7 @@ class CeleryCallSender:
         self, plain: Callable[..., Any], producer: Any, name: str, message: Any, outbox: bool = True, **options: Any
     ) -> Any:
         """Takes the place of ``send_task_message``, which is ``plain``."""
+        refuse_in_replayable("call Celery tasks")
         if headers := options.get("headers"):  # a retry copies the headers of the message that is running
             options["headers"] = {key: value for key, value in headers.items() if key not in (CALL_HEADER, PUBLISH_HEADER)}
         task_id = message.headers.get("id") or message.properties.get("correlation_id")

@@ -9,8 +9,8 @@ from typing import Annotated, Any
 import typer
 
 from bothends.admin import consumers as operations
-from bothends.admin import open_calls, resets
-from bothends.admin.console import actor, console
+from bothends.admin import open_calls, replays, resets
+from bothends.admin.console import AdminSession, actor, console
 from bothends.admin.consumers import of_worker
 from bothends.admin.keys import receiver_of
 from bothends.admin.left_behind import left_by, read_all
@@ -18,14 +18,18 @@ from bothends.admin.purge import PurgeStatistics, purge_forgotten
 from bothends.admin.queues import has_foreign_positions, left_behind
 from bothends.admin.topics import forget_manifests
 from bothends.base.config.urls import mask
+from bothends.brokers.contract import StartAt
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, fields, note, note_open_calls, progress, say, table
 from bothends.core.display import amount, with_capped
-from bothends.engine.repairs.audit import consumer_row
+from bothends.engine.repairs.audit import AuditActor, consumer_row
 from bothends.engine.repairs.errors import OperatorCommandRefused
-from bothends.errors import hint
+from bothends.errors import ConfigError, hint
 from bothends.features.limits.dropping import WHY_LEFT, ParkedMessageDropper
+from bothends.service import Service
+from bothends.stores.consumers import StoredConsumer
 from bothends.stores.operations.dropped_rows import extent
+from bothends.stores.operations.replay_rows import EDITED_MAX
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -246,6 +250,14 @@ def reset_(
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Show what would be handled again or skipped, and change nothing.")
     ] = False,
+    again: Annotated[
+        bool,
+        typer.Option(
+            "--again",
+            help="Handle every event from that position on again, even if it is in the inbox. The consumer must be declared "
+            "with replayable=True.",
+        ),
+    ] = False,
     app_: AppOption = None,
     by: By = None,
     reason: Reason = "",
@@ -255,9 +267,14 @@ def reset_(
     """Move a consumer's read position (offset).
 
     Stop the consumer's workers first. Messages that are already in its inbox are dropped as duplicates, and are not handled
-    again.
+    again, unless you pass --again. If a reset with --again is interrupted, the consumer stays paused until you repeat it.
     """
     start = resets.target(to)
+    if again:
+        if topic is not None or partition is not None:
+            raise ConfigError("--again replays all of the consumer's topics and partitions; remove --topic and --partition")
+        _replay(consumer, start, app_, actor(by, reason), dry_run=dry_run, yes=yes, json=json)
+        return
     with console(app_) as app_console:
         service, name = operations.of_worker(app_console, consumer)
         database, broker = app_console.database(service), app_console.answering_broker(service)
@@ -268,19 +285,22 @@ def reset_(
         effect = resets.effect(database, broker, row, declared, moves)
         summary = _reset_effect(moves, effect)
         parked, _ = database.ask(extent(database.store.admin, row.id))
-        if has_foreign_positions(app_console, service, row):
-            summary += (
-                f"; the group {row.group} belongs to another database: if this database is a copy, the reset also moves the "
-                "position of the original"
-            )
+        summary += _foreign_group(app_console, service, row)
         if any(move.to > move.lag.position for move in moves):
             note_open_calls(database.ask(open_calls.of_consumer(database.store.admin, row.id, only_unread=True)))
-        if moves and not dry_run:
+        if unfinished := database.ask(replays.unfinished(database.store.admin, row)):
+            note(
+                f"{unfinished} has not finished. A reset without --again abandons that replay, so only some events may be "
+                f"handled again. The consumer stays paused until you run `bothends consumers resume {name}`"
+            )
+        if (moves or unfinished) and not dry_run:
             ask(f"{name}: {summary}. Set the position?", yes)
-            resets.reset(database, broker, row, moves, actor(by, reason), start)
+            if moves:
+                resets.reset(database, broker, row, moves, actor(by, reason), start)
+            if unfinished:
+                database.transact(lambda: replays.abandon(database.store.admin, row, actor(by, reason)))
     if json:
-        report = {"consumer": name, "moves": [move.as_json() for move in moves], **effect._asdict()}
-        as_json(report | {"parked": parked, "dry_run": dry_run})
+        as_json(_reset_report(name, moves, effect) | {"parked": parked, "dry_run": dry_run})
         return
     rows = [[*move.lag[:3], move.to] for move in moves]
     table(("topic", "partition", "position", "to"), rows, empty=f"{name} is already at that position")
@@ -295,6 +315,72 @@ def reset_(
 
 
 app.command("drop")(drop_)
+
+
+def _replay(
+    consumer: str, start: StartAt | int, app_: str | None, by: AuditActor, *, dry_run: bool, yes: bool, json: bool
+) -> None:
+    """Carries out ``consumers reset --again``."""
+    with console(app_) as app_console:
+        service, name = operations.of_worker(app_console, consumer)
+        database = app_console.database(service)
+        row = database.ask(consumer_row(database.store.admin, name))
+        replay = replays.ConsumerReplay(database, app_console.answering_broker(service), row, app_console.declared(name), start)
+        effect = replay.preview()
+        edited = replay.edited()
+        summary = _replay_effect(effect) + _foreign_group(app_console, service, row)
+        for event in edited:
+            note(
+                f"{event.type} {event.id!r} succeeded only after dead letter {event.dead_letter} was edited; the replay reads "
+                "the original body, which may fail again"
+            )
+        if len(edited) == EDITED_MAX:
+            note(f"only the first {EDITED_MAX} edited events are listed")
+        if replay.trimmed:
+            note(
+                f"older records have been removed from {amount(len(replay.trimmed), 'partition')}; if a size limit or a person "
+                "removed them before they expired, the replay is incomplete"
+            )
+        if not dry_run:
+            ask(f"{name}: {summary}. Replay them?", yes)
+            records = sum(lag._replace(position=to).unread for lag, to in replay.partitions)
+            try:
+                with progress("clearing the inbox", records) as advance:
+                    replay.run(by, advance)
+            finally:
+                if replay.is_half_done:
+                    note(f"the reset has not finished; {name} stays paused until you run this command again")
+        parked, _ = database.ask(extent(database.store.admin, row.id))
+    if json:
+        report = _reset_report(name, replay.partitions, effect)
+        as_json(report | {"edited": [event._asdict() for event in edited], "parked": parked, "dry_run": dry_run})
+        return
+    table(("topic", "partition", "position", "to"), [[*move.lag[:3], move.to] for move in replay.partitions])
+    say(summary + ("; nothing was changed" if dry_run else "; the replay begins when you start the workers"))
+
+
+def _foreign_group(app_console: AdminSession, service: Service, row: StoredConsumer) -> str:
+    if not has_foreign_positions(app_console, service, row):
+        return ""
+    return (
+        f"; the group {row.group} belongs to another database: if this database is a copy, the reset also moves the position "
+        "of the original"
+    )
+
+
+def _reset_report(
+    name: str, moves: Sequence[resets.PartitionOffsetChange], effect: resets.OffsetResetPreview
+) -> dict[str, Any]:
+    return {"consumer": name, "moves": [move.as_json() for move in moves], **effect._asdict()}
+
+
+def _replay_effect(effect: resets.OffsetResetPreview) -> str:
+    parts = [amount(effect.again, "event") + " will be handled"]
+    if effect.dropped:
+        parts.append(f"{effect.dropped} skipped as duplicates, dead letters or discarded events")
+    if effect.ignored:
+        parts.append(f"{effect.ignored} ignored because no handler matches")
+    return ", ".join(parts) + ("" if effect.whole else f" (only the first {resets.LOOKED_AT_MAX} records were counted)")
 
 
 def _reset_effect(moves: Sequence[resets.PartitionOffsetChange], effect: resets.OffsetResetPreview) -> str:

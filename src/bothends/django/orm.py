@@ -19,7 +19,7 @@ from django.db import connections, transaction
 from django.db.backends.signals import connection_created
 from django.urls import set_script_prefix
 
-from bothends.base.contexts import RUNNING
+from bothends.base.contexts import RUNNING, refuse_in_replayable
 from bothends.base.system.thread_end import at_thread_end
 from bothends.core.statement_kinds import is_setting, is_write
 from bothends.django.leftovers import ConnectionAttributesSnapshot, changed_ones_replaced
@@ -253,6 +253,8 @@ class DjangoOrm(OrmAdapter):
                     call()
                     refuse_broken(connection)
                     _write_postponed(self)
+                    if connection.run_on_commit:
+                        refuse_in_replayable("register on_commit callbacks")
                     on_commit = [callback for _, callback, _ in connection.run_on_commit]
                 finally:
                     if connection.run_on_commit:

@@ -15,6 +15,7 @@ from django.conf import settings
 from django.db import connections, transaction
 from django.utils import timezone
 
+from bothends.base.contexts import refuse_in_replayable
 from bothends.core.start_markers import is_run_in_progress
 from bothends.django import task_calls
 from bothends.django.conf import configured, project_service
@@ -138,6 +139,7 @@ def _is_still_running(marker: ActiveHandlerRun, longest_s: float) -> bool:
 def cancel(queues: set[str], id: object) -> bool:
     """Cancels a waiting task call, and returns whether it did. Raises TaskResultDoesNotExist if none of ``queues`` has the
     call."""
+    refuse_in_replayable("cancel tasks")
     source = project_service().source
     known = _checked(id)
     with callers_transaction():

@@ -40,6 +40,8 @@ from bothends.service.rules import (
     check_keep,
     check_queues,
     check_ranges,
+    check_replayable,
+    check_replayable_handler,
     check_retry,
     check_sequence,
     names_of,
@@ -139,6 +141,7 @@ class Consumer:
     saga: SagaDefinition | None = None
     own_topic: str | None = None
     """A topic whose messages are all meant for this consumer, so that it must ignore none."""
+    replayable: bool = False
 
     @property
     def is_bare(self) -> bool:
@@ -230,8 +233,8 @@ class Consumer:
 
         Raises:
             ConfigError: If the event type already has a handler, if the consumer would mix sync and async handlers, if more
-                than one of ``effects``, ``batch`` and ``pipeline`` is set, if the class has no ``@event``, or if a limit is
-                invalid.
+                than one of ``effects``, ``batch`` and ``pipeline`` is set, if the class has no ``@event``, if a limit is
+                invalid, or if the consumer is ``replayable`` and the handler has ``effects`` or handles a command.
         """
         argument: object = event
         if not isinstance(argument, type):
@@ -294,6 +297,7 @@ class Consumer:
             raise ConfigError(f"consumer {self.name}: its handlers must be all sync or all async; create a second consumer")
         if handler.effects and self.at_most_once:
             raise ConfigError(f"consumer {self.name}: at_most_once and effects=True cannot be used together")
+        check_replayable_handler(self, handler)
         check_limits_of_handler(self, handler)
         if handler.event.command:
             check_command(self, handler, self.service.name)
@@ -450,6 +454,7 @@ class Service:
         reply_to: str | Sequence[str] = "*",
         late: Literal["dead", "run"] = "dead",
         limit: Limit | Sequence[Limit] | None = None,
+        replayable: bool = False,
     ) -> Consumer:
         """Declares a consumer, which is a named subscription to one or more topics.
 
@@ -488,6 +493,9 @@ class Service:
                 resent event becomes a dead letter; with ``run``, it is handled.
             limit: One or more ``Limit`` objects for all of the consumer's handlers. A message that would exceed a limit waits
                 without using a retry.
+            replayable: Pass True if the handlers only write to the database, so that ``bothends consumers reset --again`` may
+                run them again for old events. The consumer then cannot have ``effects=True`` or handle commands, and its
+                handlers cannot emit events, use timers, start tasks or register ``on_commit`` callbacks.
 
         Raises:
             ConfigError: If the name is invalid or already used, if ``start`` has no time zone, if a value is out of range, or
@@ -521,8 +529,10 @@ class Service:
             ordered=ordered,
             late=late,
             limits=limits_of(f"consumer {name}", limit),
+            replayable=replayable,
         )
         check_ranges(consumer)
+        check_replayable(consumer)
         check_queues(consumer, self.consumers.values())
         self.consumers[name] = consumer
         self.inbox.alias(name, *consumer.aliases)

@@ -31,6 +31,7 @@ class ValidatedConsumerProtocol(Protocol):
     gap: Literal["wait", "pass", "dead"]
     gap_patience: timedelta
     late: Literal["dead", "run"]
+    replayable: bool
     handlers: dict[str, Handler]
 
     @property
@@ -73,6 +74,25 @@ def check_sequence(consumer: ValidatedConsumerProtocol, handler: Handler, servic
                 f"consumer {name}: versions are counted per topic and key, so {other.key} 7 and {event.key} 7 would count as "
                 "the same entity; create a consumer for each, or pass a function as key= if they are the same entity"
             )
+
+
+def check_replayable(consumer: ValidatedConsumerProtocol) -> None:
+    """Raises ConfigError if the consumer is ``replayable``, but its other options rule out handling an event again."""
+    if consumer.replayable and consumer.at_most_once:
+        raise ConfigError(f"consumer {consumer.name}: replayable=True and at_most_once=True contradict each other; remove one")
+    if consumer.replayable and any(queue_of(topic) is not None for topic in consumer.declared_topics or ()):
+        raise ConfigError(f"consumer {consumer.name}: a queue keeps no handled messages to replay; remove replayable=True")
+
+
+def check_replayable_handler(consumer: ValidatedConsumerProtocol, handler: Handler) -> None:
+    """Raises ConfigError if the consumer is ``replayable``, and the handler is declared to do more than write to the
+    database."""
+    if consumer.replayable and (handler.effects or handler.event.command):
+        what = "make its external calls" if handler.effects else "carry out the command"
+        raise ConfigError(
+            f"consumer {consumer.name} is replayable, and a replay would make the handler of {handler.event.type!r} {what} "
+            "again; register the handler on a consumer without replayable=True"
+        )
 
 
 def whole(consumer: str, option: str, value: object) -> int:

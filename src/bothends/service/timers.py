@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
 from bothends.base.codecs.outbox_rows import OutboxRow
-from bothends.base.contexts import AsyncBatchContext, AsyncContext, BatchContext, Context
+from bothends.base.contexts import AsyncBatchContext, AsyncContext, BatchContext, Context, refuse_in_replayable
 from bothends.base.timers import SetTimerArguments, TimerOptions, TimerSet, check_name, timer_call
 from bothends.inbox import BoolRejectingCoroutine
 from bothends.outbox import Outbox, join_when_awaited, watch_session
@@ -152,6 +152,7 @@ def set_on(timers: Timers, tx: object, call: SetTimerArguments, row: OutboxRow) 
 
 def cancel_on(timers: Timers, tx: object, name: str) -> Any:
     """Cancels a timer in the transaction of a session or connection. Returns a coroutine if ``tx`` is asynchronous."""
+    refuse_in_replayable("cancel timers")
     done = timers._join(tx, "timers.cancel", lambda steps: steps.cancel(timers._outbox.source, name))
     return done if isinstance(done, bool) else BoolRejectingCoroutine(done, "timers.cancel")
 

@@ -34,6 +34,7 @@ _FIELDS = _REPORTS | {
     meta.READS: _array_starting_with(bool, float),
     meta.ANSWERS: _array_starting_with(GenericAlias(dict, (str, _array_starting_with(str, float)))),
     meta.RECOVERED: _array_starting_with(float, list[int]),
+    meta.REPLAY: _array_starting_with(str, str, bool),
     meta.RETIRED: _array_starting_with(),
     meta.RESTORED: _array_starting_with(int, object, float),
 }

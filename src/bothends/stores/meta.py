@@ -71,6 +71,8 @@ ANSWERS: Final = "answers:"
 """A timestamped row for each topic with the consumer's coverage: when it had a handler for which type."""
 RECOVERED: Final = "recovered:"
 """A timestamped row for each topic: the partitions whose position was lost."""
+REPLAY: Final = "replay:"
+"""A timestamped row about the consumer's latest ``consumers reset --again``, which says whether that command has finished."""
 HANDLES: Final = "handles:"
 """A timestamped row for each worker: the event types that it handles, whether it has stopped, and since when there have
 been workers with these types."""
@@ -87,6 +89,11 @@ Seconds = Annotated[float, msgspec.Meta(ge=0, le=TIME_MAX)]
 def carried_over_row(consumer: int) -> str:
     """Returns the name of the ``meta`` row that holds the state of a consumer migrated from the first release."""
     return f"{CARRIED_OVER}{consumer}"
+
+
+def replay_row(consumer: int) -> str:
+    """Returns the name of the ``meta`` row about the consumer's latest replay."""
+    return f"{REPLAY}{consumer}"
 
 
 def topic_row(prefix: str, consumer: int, topic: str) -> str:
@@ -113,6 +120,7 @@ def consumer_patterns(consumer: int) -> list[str]:
     """Returns SQL LIKE patterns for the names of all ``meta`` rows that belong to the consumer."""
     return [
         carried_over_row(consumer),
+        replay_row(consumer),
         handles_row(consumer, "%"),
         *(topic_row(prefix, consumer, "%") for prefix in (READS, ANSWERS, RECOVERED)),
         *(seen_row(kind, consumer, "%") for kind in get_args(Seen)),

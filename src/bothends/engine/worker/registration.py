@@ -39,6 +39,7 @@ from bothends.stores.connection import Connection
 from bothends.stores.consumers import StoredConsumer, by_name, has_inbox_rows, recorded
 from bothends.stores.coverage import LostOffsetReplayRange, has_unverified_events, note_no_inbox, note_recovery, recoveries
 from bothends.stores.inbox_types import ConsumerRow
+from bothends.stores.operations import replay_rows
 from bothends.stores.steps import run
 from bothends.telemetry import logs
 
@@ -240,8 +241,12 @@ def _record_declaration(
         run(worker_types.note_start(store.admin, row.id, process_name(), consumer.handlers), connection)
     if consumer.reads_bands:
         run(store.inbox.saw(row.id, "bands", [process_name()]), connection)
-    # A release that did not verify deliveries may have run this consumer without an inbox.
-    if cannot_verify(consumer) or (row.processed and not run(has_inbox_rows(store.admin, row.id), connection)):
+    # A release that did not verify deliveries may have run this consumer without an inbox. A replay also leaves it empty.
+    if cannot_verify(consumer) or (
+        row.processed
+        and not run(has_inbox_rows(store.admin, row.id), connection)
+        and run(replay_rows.latest(store.admin, row.id), connection) is None
+    ):
         run(note_no_inbox(store.admin, row.id, consumer.topics), connection)
     if consumer.sequenced:
         run(after_absence(store.admin, row.id, consumer.gap_patience.total_seconds()), connection)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Protocol, cast
 from msgspec.structs import asdict
 
 from bothends.base.codecs.outbox_rows import OutboxRow, outbox_row, reply_row
-from bothends.base.contexts import BatchCausationTracker, not_allowed, second_reply
+from bothends.base.contexts import ADD_TO_OUTBOX, BatchCausationTracker, not_allowed, refuse_in_replayable, second_reply
 from bothends.base.events import default_topic_of
 from bothends.base.ids import derived_id
 from bothends.engine.handling.running.runner_connections import AttachedConnection, RunAndCommitFencingCheck
@@ -165,6 +165,8 @@ class HandlerScope:
         message = delivery.message
         consumer = self.runner.config.consumer
         assert message is not None
+        if consumer.replayable:
+            refuse_in_replayable(ADD_TO_OUTBOX, self)
         for name, inherited in (("correlation_id", message.correlation_id or message.id), ("traceparent", message.traceparent)):
             if arguments.get(name) is None:
                 arguments[name] = inherited
