@@ -308,6 +308,9 @@ def _mend_dead_letters(tour: _Tour) -> None:
     [cause] = tour("dead list", "--group", "fingerprint")
     assert tour("dead hold", cause["fingerprint"], "--until", "1h", "--reason", "known")["until"]
     assert tour("dead release", cause["fingerprint"])["released"]
+    muted = ("dead_letters", f"{tour.name}.stock", "--yes")
+    assert tour("mute", *muted, "--until", "1h", "--reason", "known")["until"]
+    assert tour("unmute", *muted)["unmuted"]
     Path("mended-redrive").touch()
     redriven = tour("dead redrive", letters["redrive"], "--yes", "--wait", "--wait-timeout", HANG_S)
     assert (redriven["done"], redriven["unsure"]) == (1, 0)

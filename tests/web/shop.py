@@ -108,6 +108,8 @@ class Shop:
             "key": "k1",
             "q": "m1",
             "until": "3d",
+            "kind": "held_keys",
+            "where": STOCK,
             "reason": "why",
             "count": 2,
             "body": '{"order_id":"k1","sku":"b"}',

@@ -67,7 +67,7 @@ def test_every_view_answers_as_the_openapi_document_says(shop: Shop) -> None:
 @pytest.mark.parametrize("route", [one for one in ROUTES if (one.method, one.format) == ("POST", "json")], ids=lambda r: r.path)
 def test_every_act_names_its_operator_and_a_second_press_changes_nothing(shop: Shop, route: DashboardRoute) -> None:
     client = shop.client()
-    if undone := {"release": "hold", "resume": "pause", "reset_limit": "set_limit"}.get(route.work.__name__):
+    if undone := {"release": "hold", "unmute": "mute", "resume": "pause", "reset_limit": "set_limit"}.get(route.work.__name__):
         shop.send(client, next(one for one in ROUTES if one.work.__name__ == undone))
     shown = f"/api/key?consumer={STOCK}&key=k1" if "/key/" in route.path else LETTER
     shop.values |= {"version": client.get(shown).json()["version"], "until": str(date.today() + timedelta(5))}

@@ -4,15 +4,19 @@ Not every place has a database, and a place's own database may be the problem. S
 databases that can be reached, and any one copy is enough.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from functools import partial
+from typing import NamedTuple
 
-from bothends.admin.console import AdminDatabase
-from bothends.admin.status_types import Mute
+from bothends.admin import causes
+from bothends.admin.console import AdminDatabase, AdminSession
+from bothends.admin.problem_kinds import KINDS
+from bothends.admin.status_types import BaseStatus, Finding, Mute
+from bothends.base.config.settings import EXAMPLES
 from bothends.engine.repairs.audit import AuditActor, audit
 from bothends.engine.repairs.errors import OperatorCommandRefused
-from bothends.errors import ConfigError
+from bothends.errors import BothendsError, ConfigError
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import cause_rows, mute_rows
 from bothends.stores.operations.mute_rows import StoredMute
@@ -35,7 +39,53 @@ def merged(mutes: Iterable[Mute]) -> list[Mute]:
     return list({(mute["kind"], mute["where"]): mute for mute in sorted(mutes, key=lambda mute: mute["until"])}.values())
 
 
-def mute(databases: Sequence[AdminDatabase], kind: str, where: str, until: datetime, actor: AuditActor) -> bool:
+class MuteTarget(NamedTuple):
+    """The kind and place of a mute, the databases that store it, and the services whose databases cannot be read."""
+
+    kind: str
+    where: str
+    databases: list[AdminDatabase]
+    away: list[str]
+
+    def describe_away(self) -> str:
+        return f"the database of {', '.join(self.away)} cannot be read, so the mutes that it stores stay as they are"
+
+
+def target(console: AdminSession, numbers: BaseStatus, findings: Iterable[Finding], kind: str, where: str) -> MuteTarget:
+    """Checks an operator's ``kind`` and ``where`` against a reading of the whole application and its ``findings``. ``where``
+    may be a consumer's short name.
+
+    Raises ConfigError for an unknown kind or place, and the database's error if no database can be read.
+    """
+    services = console.app.services
+    databases, errors = list[AdminDatabase](), dict[str, BothendsError]()
+    for service in services:
+        try:
+            databases.append(console.database(service))
+        except BothendsError as error:
+            errors[service.name] = error
+    if not databases:
+        raise errors[services[0].name]
+    present: list[Finding | Mute] = [*findings, *numbers["warnings"], *numbers["mutes"]]
+    if kind not in {known.name for known in KINDS} | {problem["kind"] for problem in present}:
+        raise ConfigError(f"there is no kind of problem {kind[:100]!r}; `bothends health --json` shows each problem's kind")
+    places = {problem["where"] for problem in present} | set(map(console.app.full_name, console.app.declared()))
+    places |= {name for service in services for name in (service.name, f"outbox {service.name}")}
+    matches = [where] if where in places else sorted(place for place in places if place.endswith(f".{where}"))
+    if len(matches) != 1:
+        raise ConfigError(f"{where[:100]!r} does not name one place; use one of: {', '.join((matches or sorted(places))[:50])}")
+    return MuteTarget(kind, matches[0], list(dict.fromkeys(databases)), list(errors))
+
+
+def until_of(text: str) -> datetime:
+    """Parses the end of a mute, which is written like the end of a hold. Raises ConfigError for anything else."""
+    try:
+        return causes.until_of(text)
+    except ConfigError as error:
+        raise ConfigError(f"a mute cannot end at {text[:50]!r}; write {EXAMPLES}, or a date such as 2027-01-31") from error
+
+
+def mute(target: MuteTarget, until: datetime, actor: AuditActor) -> bool:
     """Mutes the present and future problems of one kind and place. The actor's reason becomes the mute's note. Returns False if
     the same mute exists.
 
@@ -43,14 +93,14 @@ def mute(databases: Sequence[AdminDatabase], kind: str, where: str, until: datet
     """
     if not actor.reason.strip():
         raise ConfigError("a mute needs a note; state why this problem can wait")
-    wanted = StoredMute(kind, where, until.timestamp(), actor.by, actor.reason)
-    changed = [database.transact(partial(_save, database.store.admin, wanted, actor)) for database in databases]
+    wanted = StoredMute(target.kind, target.where, until.timestamp(), actor.by, actor.reason)
+    changed = [database.transact(partial(_save, database.store.admin, wanted, actor)) for database in target.databases]
     return any(changed)
 
 
-def unmute(databases: Sequence[AdminDatabase], kind: str, where: str, actor: AuditActor) -> bool:
+def unmute(target: MuteTarget, actor: AuditActor) -> bool:
     """Ends a mute early. Returns False if there was none."""
-    changed = [database.transact(partial(_end, database.store.admin, kind, where, actor)) for database in databases]
+    changed = [database.transact(partial(_end, database.store.admin, target, actor)) for database in target.databases]
     return any(changed)
 
 
@@ -69,12 +119,12 @@ def _save(admin: AdminSteps, wanted: StoredMute, actor: AuditActor) -> Steps[boo
     return True
 
 
-def _end(admin: AdminSteps, kind: str, where: str, actor: AuditActor) -> Steps[bool]:
+def _end(admin: AdminSteps, target: MuteTarget, actor: AuditActor) -> Steps[bool]:
     stored, _ = yield from mute_rows.read(admin)
     for old in stored:
-        if (old.kind, old.where) == (kind, where):
+        if (old.kind, old.where) == (target.kind, target.where):
             yield from mute_rows.delete(admin, old)
-            yield from audit(admin, actor, "unmute", where, {"kind": kind})
+            yield from audit(admin, actor, "unmute", old.where, {"kind": old.kind})
             return True
     return False
 

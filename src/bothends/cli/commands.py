@@ -33,6 +33,8 @@ _COMMANDS = {
     "config": "status",
     "trace": "trace",
     "health": "status",
+    "mute": "mutes",
+    "unmute": "mutes",
     "init": "init",
     "purge": "purge",
     "erase": "erasure",

@@ -13,8 +13,8 @@ from itertools import pairwise
 from typing import NamedTuple
 
 _VERBS = (
-    "--help|check|config|consumers|contracts|dead|doctor|erase|health|keys|limits|metrics|missing|outbox|plan|purge|relay"
-    "|requests|run|running|sagas|scheduled|schema|status|topics|trace|web|work"
+    "--help|check|config|consumers|contracts|dead|doctor|erase|health|keys|limits|metrics|missing|mute|outbox|plan|purge"
+    "|relay|requests|run|running|sagas|scheduled|schema|status|topics|trace|unmute|web|work"
 )
 """All subcommands except `init` and `demo`, which create their own projects."""
 _PROGRAM = rf"(?:(?:python )?manage\.py )?bothends(?= (?:{_VERBS})(?![\w-]|\.\w))"

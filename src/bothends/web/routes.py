@@ -9,7 +9,7 @@ from typing import Any, Literal, NamedTuple, get_type_hints
 import msgspec
 
 from bothends import __version__
-from bothends.web import acts, answers, inputs, keys, limits, sagas, timers, views
+from bothends.web import acts, answers, inputs, keys, limits, mutes, sagas, timers, views
 from bothends.web.backend import DashboardRequestContext
 
 
@@ -59,6 +59,8 @@ ROUTES = [
     DashboardRoute("GET", "/", views.status, "html", "now"),
     DashboardRoute("GET", "/api/status", views.status, "json", answer=answers.Status),
     DashboardRoute("GET", "/api/health", views.health, "json", answer=answers.Health),
+    *_act("/mute", mutes.mute),
+    *_act("/unmute", mutes.unmute),
     *_view("/causes", views.causes, "causes", answers.Causes),
     *_act("/causes/hold", acts.hold),
     *_act("/causes/release", acts.release),

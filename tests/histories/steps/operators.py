@@ -33,6 +33,15 @@ def resume(world):
     world.paused.clear()
 
 
+@step
+def mute_briefly(world):
+    """The mute is ended again, because the checks rely on the findings of `health`."""
+    problem = ("no_worker", _chosen(world).full_name)
+    if world.change("mute", *problem, "--until", "1d", "--reason", "planned"):
+        world.settle()
+        world.change("unmute", *problem)
+
+
 @step(in_triples=True)
 def reset_to_earliest(world):
     _reset_chosen(world, "earliest")

@@ -264,6 +264,7 @@ def _reading(found: Documents, letters: dict[str, dict]) -> None:
         f"dead edit {letters['edited']['id']} --body body.json",
     ):
         found.command(line)
+    found.command("mute held_keys shop.stock --until 3d --reason known")
     job = (found.command(f"dead redrive {letters['in-job']['id']} --detach") or {}).get("job")
     for line in (
         "status",
@@ -289,6 +290,7 @@ def _reading(found: Documents, letters: dict[str, dict]) -> None:
         _browsing(found, cause, letters["edited"]["id"], job)
     found.command(f"dead cancel {job}")
     found.command(f"dead release {cause}")
+    found.command("unmute held_keys shop.stock")
 
 
 def _browsing(found: Documents, cause: str, letter: int, job: int) -> None:
