@@ -3,7 +3,7 @@
 from typing import Any
 
 from bothends.core.content_hash import content_hash
-from bothends.stores import Store
+from bothends.stores import Store, unavailable_topics
 from bothends.stores.connection import Connection
 from bothends.stores.rows import pack_headers
 from bothends.stores.steps import run
@@ -208,6 +208,7 @@ class Shelf:
         wants: str = "poll",
         source: str = "poll",
         reason: str = "",
+        unavailable: dict[str, str] | None = None,
     ) -> None:
         """A relay whose lease ends in ``left_s``."""
         boot, value = (", boot, boot_until", ", 'b', 0") if self.store.dialect.name == "sqlite" else ("", "")
@@ -222,6 +223,8 @@ class Shelf:
             source=source,
             reason=reason,
         )
+        if unavailable:
+            self.run(unavailable_topics.save(self.admin, self.one("select max(id) from {s}.relays"), unavailable))
 
     def audits(self) -> list[tuple[str, str, str, str]]:
         """(by, verb, target, reason), oldest first."""

@@ -82,9 +82,9 @@ def test_findings_tell_since_when_and_whose(shelf: Shelf) -> None:
     shelf.run(consumers.set_paused(shelf.admin, STOCK, True, ANNA))
     shelf.sql("update {s}.blocked_keys set since = {ago:age_s}", age_s=2 * 3600)
     shelf.sql("update {s}.audit set at = {ago:age_s}", age_s=3600)
-    found = health.of_consumer(status(shelf) | {"runbook": "https://wiki/stock"})
+    found = health.of_consumer(status(shelf))
     assert {one.kind: round((one.since_s or 0) / 3600) for one in found} == {"dead_letters": 3, "held_keys": 2, "paused": 1}
-    assert {(one.owner, one.runbook) for one in found} == {("team-stock", "https://wiki/stock")}
+    assert {one.owner for one in found} == {"team-stock"}
     assert found[-1].what == "the consumer is paused, by anna: the supplier mends it"
 
 

@@ -6,7 +6,16 @@ from typing import Any
 import pytest
 
 from bothends.admin import consumer_numbers, health, outbox_numbers
-from bothends.admin.status import consumer_status, outbox_status
+from bothends.admin.status import consumer_status, outbox_status, read
+from bothends import Service
+from bothends.admin.console import AdminSession
+from bothends.brokers import open_broker
+from bothends.brokers.contract import Outgoing
+from bothends.features.wiring import status_hooks
+from bothends.service.application import of
+from tests.waiting import HANG_S
+from contextlib import closing
+from pathlib import Path
 from bothends.admin.trace import trace
 from bothends.base.ids import derived_id
 from bothends.core.display import amount, size
@@ -58,7 +67,7 @@ def test_held_dead_and_delayed_are_told_apart(shelf: Shelf) -> None:
     whats = [finding.what for finding in health.of_outbox("orders", found)]
     assert any("topic b is missing" in what for what in whats)
     assert any("1 dead event of topic a" in what for what in whats)
-    shelf.relay("one", left_s=3600, detail="topics unavailable: b (its queue is full)")
+    shelf.relay("one", left_s=3600, unavailable={"b": "its queue is full"})
     found = shelf.run(outbox_status(shelf.admin))
     whats = [finding.what for finding in health.of_outbox("orders", found)]
     assert "topic b does not accept events: its queue is full" in whats
@@ -72,18 +81,27 @@ def unavailable_topics(shelf: Shelf) -> list[HealthProblem]:
 def test_an_unavailable_topic_is_reported_with_its_own_reason_only(shelf: Shelf) -> None:
     for number, topic in enumerate(("a", "a.b"), 1):
         shelf.held(number, "unavailable", topic=topic)
-    shelf.relay("one", left_s=3600, detail="topics unavailable: a (denied (403); grant it); a.b (its queue is f")
+    shelf.relay("one", left_s=3600, unavailable={"a": "denied (403); b (grant it)", "a.b": "its queue is full"})
     assert [finding.what for finding in unavailable_topics(shelf)] == [
-        "topic a does not accept events: denied (403); grant it",
-        "topic a.b does not accept events: its queue is f",
+        "topic a does not accept events: denied (403); b (grant it)",
+        "topic a.b does not accept events: its queue is full",
     ]
+
+
+def test_the_reasons_of_a_relay_that_has_gone_are_deleted(shelf: Shelf) -> None:
+    shelf.relay("killed", left_s=3600, unavailable={"a": "denied"})
+    shelf.relay("other", left_s=3600, unavailable={"a": "full"})
+    shelf.sql("delete from {s}.relays where name = 'killed'")
+    shelf.relay("successor", left_s=3600, unavailable={"a": "missing"})
+    stored = shelf.sql("select value from {s}.meta where name like :name order by name", name="unavailable:%")
+    assert stored == [('{"a": "full"}',), ('{"a": "missing"}',)]
 
 
 def test_the_calls_that_celerys_broker_does_not_take_are_one_finding(shelf: Shelf) -> None:
     topics = [f"celery.default.task{number}" for number in range(5)]
     for number, topic in enumerate(topics, 1):
         shelf.held(number, "unavailable", topic=topic)
-    shelf.relay("one", left_s=3600, detail="topics unavailable: " + "; ".join(f"{topic} (refused)" for topic in topics))
+    shelf.relay("one", left_s=3600, unavailable=dict.fromkeys(topics, "refused"))
     [finding] = unavailable_topics(shelf)
     assert finding.what == f"Celery calls are held in the outbox ({', '.join(topics[:3])} and 2 more): refused"
     assert "topics create" not in finding.fix
@@ -91,7 +109,7 @@ def test_the_calls_that_celerys_broker_does_not_take_are_one_finding(shelf: Shel
 
 def test_held_celery_calls_name_the_relay_that_cannot_send_them(shelf: Shelf) -> None:
     shelf.held(1, "unavailable", topic="celery.default.task")
-    shelf.relay("cut-off", left_s=3600, detail="topics unavailable: celery.default.task (timed out)")
+    shelf.relay("cut-off", left_s=3600, unavailable={"celery.default.task": "timed out"})
     shelf.relay("healthy", left_s=3600)
     [finding] = unavailable_topics(shelf)
     assert "on the host of relay cut-off)" in finding.fix
@@ -426,49 +444,49 @@ def test_findings_use_the_singular_for_one(shelf: Shelf) -> None:
     assert schema.what == "1 key waits for a worker that supports a newer event version or type"
 
 
-def test_a_rising_share_of_duplicates_is_a_finding_with_its_cause() -> None:
-    def hours(*rows: tuple[int, int, int]) -> list[dict[str, int]]:
-        names = ("handled", "copies", "redelivered")
-        return [{"hour": 100 - n, **dict(zip(names, row, strict=True))} for n, row in enumerate(rows)]
-
-    status: dict[str, Any] = {
-        "consumer": "c",
-        "owner": "o",
-        "dead": 0,
-        "dead_on_hold": 0,
-        "held_keys": 0,
-        "topics_lost": [],
-        "schema_keys": 0,
-        "paused": False,
-        "parked_full": False,
-        "outages": [],
-        "hours": [],
-        "lag": 0,
-        "parked": 0,
-        "waiting": 0,
-        "parked_keys": 0,
-        "worker_seen_age_s": 1.0,
-        "worker_alive": True,
-        "applications": [],
-        "troubles": [],
-    }
-    assert health.of_consumer(status) == []
-    for rows, said in (
-        ([(500, 400, 0), (500, 0, 0), (9000, 0, 0)], "29% of the latest messages were duplicates: the topic contains them"),
-        ([(500, 0, 400)], "44% of the latest messages were duplicates: the broker delivered them again"),
-    ):
-        assert [finding.what.startswith(said) for finding in health.of_consumer(status | {"hours": hours(*rows)})] == [True]
-    assert health.of_consumer(status | {"hours": hours((500, 99, 0))}) == []  # too few
-    assert health.of_consumer(status | {"hours": hours((500, 200, 0), (500, 200, 0), (5000, 2000, 0))}) == []  # as ever
+@pytest.mark.parametrize(
+    ("hours", "said"),
+    [
+        ([], []),
+        ([(500, 400, 0), (500, 0, 0), (9000, 0, 0)], ["copies: 29%"]),
+        ([(500, 0, 400)], ["redelivered: 44%"]),
+        pytest.param([(500, 99, 0)], [], id="too few"),
+        pytest.param([(500, 200, 0), (500, 200, 0), (5000, 2000, 0)], [], id="as ever"),
+    ],
+)
+def test_a_rising_share_of_duplicates_is_a_finding_with_its_cause(
+    shelf: Shelf, hours: list[tuple[int, int, int]], said: list[str]
+) -> None:
+    number = shelf.consumer()
+    for before, (handled, copies, redelivered) in enumerate(hours):
+        shelf.sql(
+            "insert into {s}.consumer_hours (consumer, hour, handled, copies, redelivered) "
+            "values (:consumer, :hour, :handled, :copies, :redelivered)",
+            consumer=number,
+            hour=100 - before,
+            handled=handled,
+            copies=copies,
+            redelivered=redelivered,
+        )
+    [status] = shelf.run(consumer_status(shelf.admin))
+    assert [f"{finding.kind}: {finding.what.split()[0]}" for finding in health.of_consumer(status)] == said
 
 
-def test_messages_that_wait_while_no_worker_is_alive_are_a_finding(shelf: Shelf) -> None:
+def test_messages_that_wait_while_no_worker_is_alive_are_a_finding(shelf: Shelf, tmp_path: Path) -> None:
+    def findings() -> list[HealthProblem]:
+        return health.findings(read(console, None, status_hooks()), status_hooks())
+
+    url = f"embedded:///{tmp_path}/log.db"
+    service = Service("inventory", database=shelf.store.url, broker=url)
     shelf.consumer()
-    [status] = shelf.run(consumer_status(shelf.admin))
-    assert health.of_consumer(status | {"lag": 17}) == []
-    ago = "clock_timestamp() - interval '1 hour'" if shelf.store.dialect.name == "postgresql" else "seen_at - 3600"
-    shelf.sql(f"update {{s}}.consumers set seen_at = {ago}")
-    [status] = shelf.run(consumer_status(shelf.admin))
-    assert health.of_consumer(status) == []
-    [gone] = health.of_consumer(status | {"lag": 17})
+    with closing(open_broker(url)) as broker, closing(AdminSession(of(service))) as console:
+        broker.create_topic("orders.events", 1)
+        shelf.sql("update {s}.consumers set seen_at = {ago:age_s}", age_s=3_600.0)
+        assert findings() == []
+        publisher = broker.publisher("test")
+        publisher.send(1, [Outgoing("orders.events", b"k", b"{}", [])] * 17)
+        publisher.close(HANG_S)
+        [gone] = findings()
+        shelf.sql("update {s}.consumers set seen_at = {in:ahead_s}", ahead_s=3_600.0)
+        assert findings() == []
     assert gone.what.startswith("17 messages wait, and no worker has been alive for 36")

@@ -19,6 +19,8 @@ from bothends.admin.metrics import DatabaseMetrics
 from bothends.errors import ConfigError
 from bothends.features.wiring import status_hooks
 from bothends.service.application import load
+from bothends.stores import troubles
+from bothends.stores.troubles import HealthProblem
 from bothends.telemetry.metrics import text
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import SHOP, Cli
@@ -107,9 +109,29 @@ def test_a_cause_is_told_once_then_when_it_is_old_and_not_on_hold(watch: Watch, 
     assert watch.after(60) == ["resolved inventory.stock/new_cause/aa", "resolved inventory.stock/old_dead_letter"]
 
 
-def test_a_consumer_that_gets_no_manifests_at_all_is_an_alert(watch: Watch) -> None:
-    troubles = [{"kind": "not_verified", "what": "none of the manifests of shop has come", "fix": "check the topics"}]
-    assert watch.after(0, troubles=troubles) + watch.after(60, troubles=troubles) == ["firing inventory.stock/not_verified"]
+def test_a_problem_that_a_worker_has_stored_is_an_alert(watch: Watch, shelf: Shelf) -> None:
+    shelf.consumer()
+    shelf.run(troubles.note(shelf.admin, "inventory.stock", "", HealthProblem("of_a_later_release", "what", "fix")))
+    assert watch.after(0) + watch.after(60) == ["firing inventory.stock/of_a_later_release"]
+
+
+def test_a_command_without_a_receiver_is_an_alert(receiver: Receiver, shelf: Shelf, project: Path) -> None:
+    with (project / "shop.py").open("a") as shop:
+        shop.write(
+            "from bothends import command\n"
+            "@command('order.refund', topic='refunds')\n@dataclass\nclass Refund:\n    n: int\n"
+            "inventory.publishes(Refund)\n"
+        )
+    watch = Watch(receiver)
+    assert watch.after(0) + watch.after(60) == ["firing command order.refund/other"]
+
+
+def test_a_mute_ends_an_alert_without_saying_that_it_is_resolved(watch: Watch, shelf: Shelf, bothends: Cli) -> None:
+    shelf.block()
+    assert watch.after(0) + watch.after(60) == ["firing inventory.stock/held_keys"]
+    bothends("mute", "held_keys", "stock", "--until", "1h", "--reason", "known", "--yes")
+    assert watch.after(1) == ["resolved inventory.stock/held_keys"]
+    assert watch.receiver.got[0]["text"].startswith("Muted: inventory.stock")
 
 
 @pytest.mark.parametrize("kind", ["unreachable", "tables"])
@@ -119,7 +141,10 @@ def test_a_short_problem_is_not_told_and_a_database_that_cannot_be_read_ends_non
     monkeypatch: pytest.MonkeyPatch,
     kind: str,
 ) -> None:
-    assert watch.after(0, {"waiting": 1}) + watch.after(59, {"waiting": 1}) + watch.after(1) == []
+    shelf.outbox()
+    assert watch.after(0) + watch.after(59) == []
+    shelf.sql("delete from {s}.outbox")
+    assert watch.after(1) == []
     shelf.outbox()
     assert [watch.after(60), watch.after(60)] == [[], ["firing outbox inventory/no_relay"]]
     shelf.sql("alter table {s}.meta rename to away")
@@ -188,34 +213,29 @@ def test_the_process_sends_without_a_scrape_and_without_a_relay(
     assert (process.returncode, "alert_firing" in log, "s3cret" in log) == (0, True, False)
 
 
-def test_missing_events_are_told_at_once_for_each_source_and_an_id_mentions_nobody(watch: Watch) -> None:
-    def source(name: str, **more: Any) -> dict[str, Any]:
-        return {
-            "topic": "t",
-            "source": name,
-            "missing": 1,
-            "overdue": False,
-            "missing_since": "2026-01-01T00:00:00Z",
-            "missing_age_s": 5,
-            "forgotten": 0,
-            "age_s": 5,
-            "repair": "bothends outbox resend --id a1",
-            "manifests_missing": 0,
-            "ended": True,
-        } | more
-
-    sources = [
-        source("a"),
-        source("b", repair="bothends outbox resend --id '<!channel>'"),
-        source("c", missing=0, manifests_missing=1, repair="bothends outbox resend --manifests 3"),
-    ]
-    assert watch.after(0, verified=sources) == [f"firing inventory.stock/events_missing/t/{name}" for name in "ab"]
+def test_missing_events_are_told_at_once_for_each_source_and_an_id_mentions_nobody(watch: Watch, shelf: Shelf) -> None:
+    for source, id_, gaps in (("a", "a1", "[]"), ("b", "<!channel>", "[]"), ("c", None, "[[3, 3, 0]]")):
+        shelf.sql(
+            "insert into {s}.sources (consumer, topic, source, outbox, epoch, began, number, gaps, since, until, quiet_since, "
+            "checked_at) values (:consumer, 'orders.events', :source, 'o', 'e', 1, 4, :gaps, 1, {unix}, {unix}, {unix})",
+            consumer=shelf.consumer(),
+            source=source,
+            gaps=gaps,
+        )
+        if id_:
+            shelf.sql(
+                "insert into {s}.manifests (consumer, origin, number, since, count, missing, pages) "
+                "select max(consumer), max(id), 1, {unix}, 1, true, :pages from {s}.sources",
+                pages=json.dumps([[1.0, {"order.created": [id_]}]]).encode(),
+            )
+    assert watch.after(0) == [f"firing inventory.stock/events_missing/orders.events/{name}" for name in "ab"]
     first, second = watch.receiver.got
-    assert ("`bothends outbox resend --id a1`" in first["text"], first["owner"]) == (True, "team-stock")
+    assert (" --id a1 " in first["text"], first["owner"]) == (True, "team-stock")
     assert ("<" in second["text"], "`bothends health`" in second["text"]) == (False, True)
-    assert watch.after(60, verified=sources[1:]) == [
-        "firing inventory.stock/manifests_missing/t/c",
-        "resolved inventory.stock/events_missing/t/a",
+    shelf.sql("delete from {s}.manifests where id = 1")
+    assert watch.after(60) == [
+        "firing inventory.stock/manifests_missing/orders.events/c",
+        "resolved inventory.stock/events_missing/orders.events/a",
     ]
 
 

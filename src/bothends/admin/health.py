@@ -1,6 +1,5 @@
 """Finds the problems that need an operator now, each with its fix, in the result of ``status.read``."""
 
-import re
 from collections.abc import Sequence
 from typing import Literal
 
@@ -169,10 +168,9 @@ def _of_celery_calls(name: str, status: OutboxNumbers) -> list[HealthProblem]:
 
 
 def _reason_of(topics: Sequence[str], relays: Sequence[LiveRelayInfo]) -> str | None:
-    """Returns the first reason that a relay gives for one of ``topics``. A relay's detail has the form
-    ``topics unavailable: a (reason); b (reason)``, and may be cut off anywhere."""
-    pattern = re.compile(rf"[:;] (?:{'|'.join(map(re.escape, topics))}) \((.*?)(?:\); \S+(?: \(|$)|\)?$)", re.DOTALL)
-    return next((found[1] for relay in relays if (found := pattern.search(relay["detail"]))), None)
+    """Returns the first reason that a relay gives for one of ``topics``."""
+    reasons = (relay["unavailable_topics"].get(topic) for relay in relays for topic in topics)
+    return next(filter(None, reasons), None)
 
 
 def _polls(name: str, relay: LiveRelayInfo) -> list[HealthProblem]:

@@ -13,7 +13,9 @@ from bothends.cli.options import AppOption, By, Json, Reason, Yes
 from bothends.cli.output import as_json, ask, note, say
 from bothends.features.wiring import status_hooks
 
-Kind = Annotated[str, typer.Argument(metavar="KIND", help="The problem's kind, as `bothends health --json` and alerts show it.")]
+Kind = Annotated[
+    str, typer.Argument(metavar="KIND", help="The problem's kind, as `bothends health --json` and alerts show it.")
+]
 Where = Annotated[
     str, typer.Argument(metavar="WHERE", help="What the problem is about: a consumer, or a name such as 'outbox shop'.")
 ]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import threading
 from collections import Counter
 from typing import Any
@@ -35,6 +36,8 @@ def test_a_missing_topic_holds_only_its_own_events(rig: Rig) -> None:
     rig.until(lambda: len(rig.held()) == 3)
     assert {row[1:3] for row in rig.held()} == {("unavailable", 0)}
     rig.until(lambda: "gone (" in rig.sql(f"select detail from {rig.table('relays')}")[0][0])
+    reasons = f"select value from {rig.table('meta')} where substr(name, 1, 12) = 'unavailable:'"
+    rig.until(lambda: [list(json.loads(value)) for (value,) in rig.sql(reasons)] == [["gone"]])
     rig.add("gone", b"k", b"3")
     rig.add("here", b"k", b"4")
     rig.until(lambda: rig.bodies("here", b"k")[-1] == b"4")
@@ -43,6 +46,7 @@ def test_a_missing_topic_holds_only_its_own_events(rig: Rig) -> None:
     rig.until(rig.drained)
     assert rig.bodies("gone", b"k") == [b"1", b"2", b"3"]
     assert len(rig.records("gone")) == 4
+    rig.until(lambda: not rig.sql(reasons))
     assert relay.saw(TopicBecameUnavailable)[0].topic == "gone"
     assert relay.saw(TopicBecameAvailable) == [TopicBecameAvailable("gone")]
     assert not relay.saw(PublishRejectedNotice)

@@ -35,7 +35,7 @@ from bothends.engine.relay.retries import BROKER_TIMEOUT_S, HeldEventPublisher
 from bothends.engine.relay.settings import RelaySettings
 from bothends.engine.relay.table_source import OutboxTableSource
 from bothends.errors import Blame, PublishError
-from bothends.stores import Store
+from bothends.stores import Store, unavailable_topics
 from bothends.stores.common.leases import RelayLeaseRenewalResult
 from bothends.stores.connection import is_pooled
 from bothends.stores.contract import RelaySteps
@@ -58,6 +58,7 @@ _REPORT_WAIT_S = 0.005
 _WAIT_MIN_S = 0.001
 """Clients can only wait for whole milliseconds, so an event that is due sooner than that counts as due."""
 _SILENCE_TOPICS_MAX = 20
+_REASONS_MAX, _REASON_MAX = 100, 500
 
 
 class LeasedRelayLoop:
@@ -120,6 +121,8 @@ class LeasedRelayLoop:
         self._renewed_at = time.monotonic()
         self._stored_source = ""
         """The name of the event source that the last lease renewal stored."""
+        self._admin = store.admin
+        self._stored_reasons: dict[str, str] = {}
         self._next_renewal_at = 0.0
         self._renewal_error: Exception | None = None
         """The error of a renewal during a wait for the broker, which the main loop raises."""
@@ -327,7 +330,16 @@ class LeasedRelayLoop:
         self._schedule.note_renewal(look_back_s, survey)
         self._renewed_at = now
         self._stored_source = source
+        self._store_topic_reasons()
         return survey
+
+    def _store_topic_reasons(self) -> None:
+        """Stores for ``health`` why topics are unavailable. Writes only if the reasons have changed."""
+        unavailable = self._pipeline.unavailable_topics
+        reasons = {topic: unavailable[topic].reason[:_REASON_MAX] for topic in sorted(unavailable)[:_REASONS_MAX]}
+        if reasons != self._stored_reasons:
+            self._run(unavailable_topics.save(self._admin, self.me, reasons))
+            self._stored_reasons = reasons
 
     def _describe_state(self) -> str:
         """Returns the ``detail`` of this relay's registration, which operators and other relays read."""

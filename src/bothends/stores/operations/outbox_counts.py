@@ -4,7 +4,7 @@ from typing import NamedTuple, TypedDict
 
 from bothends.core.display import at_least
 from bothends.core.times import unix_of
-from bothends.stores import meta
+from bothends.stores import meta, unavailable_topics
 from bothends.stores.dialect import AdminSteps, SqlBuilder
 from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted
 from bothends.stores.steps import Steps
@@ -37,7 +37,8 @@ class HeldEventCount(NamedTuple):
 
 
 class LiveRelayInfo(TypedDict):
-    """A live relay. It `wants` the `relay_source` of its settings, and reads another `source` for a `reason`."""
+    """A live relay. It `wants` the `relay_source` of its settings, and reads another `source` for a `reason`.
+    `unavailable_topics` has its reasons for up to 100 topics that do not accept events."""
 
     name: str
     host: str
@@ -49,6 +50,7 @@ class LiveRelayInfo(TypedDict):
     reason: str
     up_s: float
     lanes: int
+    unavailable_topics: dict[str, str]
 
 
 class ReplicationSlotStatus(TypedDict):
@@ -105,8 +107,9 @@ def recent_times(admin: AdminSteps, rows_max: int) -> Steps[list[str | None]]:
 def live_relays(admin: AdminSteps) -> Steps[list[LiveRelayInfo]]:
     result = yield admin.sql(
         """select r.name, r.host, r.pid, r.state, r.detail, r.wants, r.source, r.reason, {age:r.started_at},
-               (select count(*) from {s}.relay_lanes l where l.relay = r.id)
-           from {s}.relays r where r.lease_until > {now} order by r.id limit 100"""
+               (select count(*) from {s}.relay_lanes l where l.relay = r.id), """
+        + unavailable_topics.OF_RELAY
+        + " from {s}.relays r where r.lease_until > {now} order by r.id limit 100"
     )
     return [
         {
@@ -120,8 +123,9 @@ def live_relays(admin: AdminSteps) -> Steps[list[LiveRelayInfo]]:
             "reason": reason,
             "up_s": round(up_s, 1),
             "lanes": lanes,
+            "unavailable_topics": unavailable_topics.parsed(reasons),
         }
-        for name, host, pid, state, detail, wants, source, reason, up_s, lanes in result.rows
+        for name, host, pid, state, detail, wants, source, reason, up_s, lanes, reasons in result.rows
     ]
 
 
