@@ -1,31 +1,31 @@
 """Status, health and trace: right numbers, also with nobody at work; bounded; strange rows are shown, not fatal."""
 
 import uuid
+from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from bothends.admin import consumer_numbers, health, outbox_numbers
-from bothends.admin.status import consumer_status, outbox_status, read
 from bothends import Service
+from bothends.admin import consumer_numbers, health, outbox_numbers
 from bothends.admin.console import AdminSession
-from bothends.brokers import open_broker
-from bothends.brokers.contract import Outgoing
-from bothends.features.wiring import status_hooks
-from bothends.service.application import of
-from tests.waiting import HANG_S
-from contextlib import closing
-from pathlib import Path
+from bothends.admin.status import consumer_status, outbox_status, read
 from bothends.admin.trace import trace
 from bothends.base.ids import derived_id
+from bothends.brokers import open_broker
+from bothends.brokers.contract import Outgoing
 from bothends.core.display import amount, size
 from bothends.core.sources import ON_THE_WAY, ReplicationSlotState, WalPrerequisites, plan
+from bothends.features.wiring import status_hooks
+from bothends.service.application import of
 from bothends.stores.postgresql.dialect import PostgresqlAdminSteps
 from bothends.stores.postgresql.relay import PostgresqlRelaySteps
 from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
 from bothends.stores.steps import Sql
 from bothends.stores.troubles import HealthProblem
 from tests.admin.shelf import Shelf
+from tests.waiting import HANG_S
 
 
 def test_the_status_of_an_empty_database_is_empty(shelf: Shelf) -> None:

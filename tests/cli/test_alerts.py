@@ -120,7 +120,6 @@ def test_a_command_without_a_receiver_is_an_alert(receiver: Receiver, shelf: She
         shop.write(
             "from bothends import command\n"
             "@command('order.refund', topic='refunds')\n@dataclass\nclass Refund:\n    n: int\n"
-            "inventory.publishes(Refund)\n"
         )
     watch = Watch(receiver)
     assert watch.after(0) + watch.after(60) == ["firing command order.refund/other"]
