@@ -118,8 +118,7 @@ def test_a_problem_that_a_worker_has_stored_is_an_alert(watch: Watch, shelf: She
 def test_a_command_without_a_receiver_is_an_alert(receiver: Receiver, shelf: Shelf, project: Path) -> None:
     with (project / "shop.py").open("a") as shop:
         shop.write(
-            "from bothends import command\n"
-            "@command('order.refund', topic='refunds')\n@dataclass\nclass Refund:\n    n: int\n"
+            "from bothends import command\n@command('order.refund', topic='refunds')\n@dataclass\nclass Refund:\n    n: int\n"
         )
     watch = Watch(receiver)
     assert watch.after(0) + watch.after(60) == ["firing command order.refund/other"]

@@ -135,7 +135,9 @@ OF_DATABASES = {
     "held_keys": MetricDefinition("gauge", "consumer", "Keys that are held behind a dead letter."),
     "dead_letters": MetricDefinition("gauge", "consumer reason", "Open dead letters, by reason."),
     "dead_letters_on_hold": MetricDefinition("gauge", "consumer", "Open dead letters whose cause an operator has put on hold."),
-    "alerts_firing": MetricDefinition("gauge", "kind where", "Alerts of `bothends metrics --port` that are still firing."),
+    "alerts_firing": MetricDefinition(
+        "gauge", "kind where", "Alerts that are firing. Served only by `bothends metrics --port` and the dashboard."
+    ),
     "alerts_unsent": MetricDefinition("gauge", "", "Alerts that have not yet reached their webhook."),
     "dead_letter_causes": MetricDefinition("gauge", "consumer", "Distinct causes (fingerprints) among the open dead letters."),
     "dead_letter_oldest_age_seconds": MetricDefinition(
