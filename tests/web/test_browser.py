@@ -152,6 +152,19 @@ def act_on_dead_letters(page: Page) -> None:
     edit(page)
 
 
+def mute_and_unmute(page: Page) -> None:
+    card = page.locator(".trouble", has=page.get_by_role("heading", name="outbox inventory"))
+    card.get_by_text("Mute…").click()
+    card.get_by_label("Problem").select_option("outbox_late")
+    card.get_by_label("Note").fill("the broker is being moved")
+    assert page.evaluate(FLAWS) == []
+    card.get_by_role("button", name="Mute").click()
+    expect(page.locator(".card", has_text="the broker is being moved")).to_contain_text("The oldest event has waited")
+    expect(page.locator(".trouble", has_text="The oldest event has waited")).to_have_count(0)
+    press(page, "Unmute")
+    expect(card).to_contain_text("The oldest event has waited")
+
+
 def act_on_missing_events(page: Page) -> None:
     press(page, "Overview", "Repair…", "Resend them…", "Resend")
     expect(page.get_by_role("status")).to_contain_text("1 event")
@@ -206,7 +219,9 @@ def test_every_act_can_be_carried_out_in_the_browser(shop: Shop, options: dict[s
         page.get_by_text("Cancel…").first.click()
         press(page, "Cancel event", "order.created")
         page.get_by_text("Run now…").click()
-        press(page, "Run now", "Sign out")
+        press(page, "Run now", "Overview")
+        mute_and_unmute(page)
+        press(page, "Sign out")
         expect(page.get_by_role("heading")).to_have_text("Sign in")
     for route in (route for route in ROUTES if (route.method, route.format) == ("POST", "html")):
         assert any(map(compile_path(route.path)[0].match, posted)), f"no test presses the button of {route.path}"
@@ -233,6 +248,8 @@ def test_every_act_can_be_carried_out_in_the_browser(shop: Shop, options: dict[s
         "limits reset",
         "scheduled cancel",
         "scheduled run",
+        "mute",
+        "unmute",
     ]
     assert shop.shelf.one("select body from {s}.parked where id = 'm3'") == '{"order_id":"k","sku":"ü"}'.encode()
 
