@@ -12,7 +12,6 @@ from bothends.admin import consumer_numbers, health, outbox_numbers
 from bothends.admin.console import AdminSession
 from bothends.admin.status import consumer_status, outbox_status, read
 from bothends.admin.trace import trace
-from bothends.base.ids import derived_id
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
 from bothends.core.display import amount, size
@@ -387,35 +386,23 @@ def test_the_life_of_one_event(shelf: Shelf) -> None:
     [id_] = shelf.outbox(1)
     shelf.inbox(id_, "d")
     number = shelf.letter(id_, inbox=None)
-    caused = derived_id("orders", id_, "inventory.stock", 2)
-    shelf.sql(
-        "insert into {s}.outbox (id, source, type, topic, time) values (:id, 'inventory', 'stock.updated', 'x', 't')", id=caused
-    )
     found = shelf.run(trace(shelf.admin, id_))
-    assert [entry["where"] for entry in found] == ["outbox", "inbox", "dead letter", "caused"]
+    assert [entry["where"] for entry in found] == ["outbox", "inbox", "dead letter"]
     assert found[1]["state"] == "dead"
     assert found[2]["dead_letter"] == number
-    assert found[3]["id"] == caused
     assert shelf.run(trace(shelf.admin, "nobody")) == []
 
 
 def test_a_life_is_told_in_order_of_time(shelf: Shelf) -> None:
     [id_] = shelf.outbox(1)
-    caused = derived_id("orders", id_, "eu-inventory.stock", 0)
     shelf.consumer("eu-inventory.stock")
     shelf.sql("update {s}.consumers set service = 'inventory'")
     shelf.inbox(id_, "p", consumer="eu-inventory.stock", age_s=10)
     shelf.letter(id_, consumer="eu-inventory.stock", inbox=None, age_s=5_000)
     shelf.letter(id_, consumer="inventory.other", inbox=None, age_s=7_000)
-    shelf.sql(
-        "insert into {s}.outbox (id, source, type, topic, time) values (:id, 'inventory', 'stock.updated', 'x', "
-        "'2026-01-02T00:00:00Z')",
-        id=caused,
-    )
     found = shelf.run(trace(shelf.admin, id_))
     assert [(entry["where"], entry.get("consumer")) for entry in found] == [
         ("outbox", None),
-        ("caused", "eu-inventory.stock"),
         ("dead letter", "inventory.other"),
         ("dead letter", "eu-inventory.stock"),
         ("inbox", "eu-inventory.stock"),

@@ -69,7 +69,7 @@ def test_status_counts_the_runs_and_health_names_a_long_one(bothends: Cli, shelf
     assert (stock["running"], [one["message_id"] for one in stock["long_runs"]]) == (7, ["m6", "m5", "m4", "m3", "m2"])
     assert "inventory.stock\torder.created\tk\t1\tm6" in bothends("status")
     assert "to list all 7 running calls: bothends running" in bothends.out
-    assert "inventory: running  consumer=inventory.stock  source=orders  attempt=1" in bothends("trace", "m0")
+    assert "Running now in inventory.stock, attempt 1" in bothends("trace", "m0")
     stock |= {"stalled_s": 500.0, "lag": 3}
     [stalled] = [one for one in findings(numbers, status_hooks()) if one.kind == "stalled"]
     assert "a handler has been running for 4" in stalled.what

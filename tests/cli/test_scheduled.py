@@ -52,7 +52,7 @@ def test_a_change_asks_is_audited_and_fails_the_second_time(bothends: Cli, shelf
     assert "Cancel order.created of key 'k1', which is due at" in bothends.err
     assert "will never be published" in bothends("scheduled", "cancel", "e1", "--yes", "--by", "anna", "--reason", "refund")
     assert bothends.json("scheduled", "cancel", "e1", "--yes", status=1)["outcome"] == "not_scheduled"
-    assert "state=cancelled  source=inventory  by=anna  reason=refund" in bothends("trace", "e1")
+    assert "Cancelled by anna: refund" in bothends("trace", "e1")
     assert bothends.json("scheduled", "run", "e2", "--yes")["outcome"] == "due_now"
     assert bothends.json("scheduled", "run", "e2", "--yes", status=1)["outcome"] == "too_late"
     assert [verb for _, verb, *_ in shelf.audits()] == ["scheduled cancel", "scheduled run"]

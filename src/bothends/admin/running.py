@@ -1,6 +1,6 @@
 """Lists the handlers, tasks and jobs that are running now."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from datetime import datetime, timedelta
 from typing import Any
 
@@ -40,19 +40,22 @@ def add_to_status(
         row["capped"] = capped_names(row)
 
 
-def traced(console: AdminSession, database: AdminDatabase, event_id: str) -> list[dict[str, Any]]:
-    """Returns the long-running handler calls for one event, as entries of its trace."""
+def traced(console: AdminSession, database: AdminDatabase, event_ids: Collection[str]) -> list[tuple[str, dict[str, Any]]]:
+    """Returns the long-running handler calls for these events, as pairs of an event's id and an entry of its trace."""
     return [
-        {
-            "where": "running",
-            "at": run["began_at"],
-            "consumer": run["consumer"],
-            "source": run["source"],
-            "attempt": run["attempt"],
-            "worker": run["worker"],
-        }
+        (
+            run["message_id"],
+            {
+                "where": "running",
+                "at": run["began_at"],
+                "consumer": run["consumer"],
+                "source": run["source"],
+                "attempt": run["attempt"],
+                "worker": run["worker"],
+            },
+        )
         for run in runs(console, database)
-        if run["message_id"] == event_id and run["age_s"] >= LONG_S and run["worker_alive"]
+        if run["message_id"] is not None and run["message_id"] in event_ids and run["age_s"] >= LONG_S and run["worker_alive"]
     ]
 
 

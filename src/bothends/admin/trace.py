@@ -1,143 +1,106 @@
-"""Follows one event through a database: outbox, inboxes, retries, dead letters, external calls, and the events that it caused.
+"""Finds what is stored about events: their rows in outboxes and at consumers, and their records in the broker's log.
 
-The ids of caused events are derived from the event's own id, so they can be looked up.
+``story.py`` joins these *entries* into a tree.
 """
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from bothends.admin.console import AdminDatabase, AdminSession
-from bothends.admin.running import traced
+from bothends.admin.console import AdminSession
 from bothends.admin.topics import readable
 from bothends.base.codecs.cloudevents import from_record
-from bothends.base.codecs.requests import is_reply_topic
-from bothends.base.ids import derived_id, instance_id, saga_event_id
 from bothends.core.display import as_text, shown
+from bothends.core.message_names import task_from
 from bothends.engine.repairs.audit import TEXT_MAX, consumer_row
+from bothends.engine.repairs.dead_letters import letter_of
 from bothends.engine.repairs.topic_records import newest as newest_records
 from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.message import Message, Record
-from bothends.service import Consumer
+from bothends.service import Consumer, Service
 from bothends.service.first_release import as_carried
-from bothends.stores.carried_over import carried, id_name
+from bothends.stores.carried_over import carried
 from bothends.stores.consumers import StoredConsumer, recorded
 from bothends.stores.contract import AdminSteps
+from bothends.stores.operations import dead_letter_rows, key_rows
 from bothends.stores.operations import trace as traces
+from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.operations.trace import ContentTable, EventFoundByKey, OutboxTable
 from bothends.stores.rows import unpack_headers
-from bothends.stores.sagas import operations
 from bothends.stores.steps import Steps
 from bothends.stores.timers import scheduled_rows
 
-CAUSED_MAX = 50
-"""Largest number of caused events per handler run that are looked up."""
-_CONSUMERS_MAX = 1_000
+Entry = dict[str, Any]
+"""One fact about an event. Its field ``where`` says which kind of row or record it comes from."""
 _INBOX = {"p": "processed", "k": "parked", "d": "dead", "x": "discarded"}
-_IN_OUTBOX: dict[str, OutboxTable] = {
+IN_OUTBOX: dict[str, OutboxTable] = {
     "outbox": "outbox",
     "outbox (held)": "held",
     "outbox (delayed)": "delayed",
     "timer": "timers",
 }
-_WITH_CONTENT: dict[str, ContentTable] = {**_IN_OUTBOX, "parked": "parked", "dead letter": "dead_letters"}
+_WITH_CONTENT: dict[str, ContentTable] = {**IN_OUTBOX, "parked": "parked", "dead letter": "dead_letters"}
 """The table that holds an event's content, by the ``where`` of its trace entry."""
 _SCHEDULED_STATES = {"scheduled cancel": "cancelled", "scheduled run": "run_now", "scheduled too late": "too_late"}
 """The state that ``trace`` shows for each audit verb."""
+_OPTIONAL = ("name", "due_at", "state", "error", "next_at", "correlation_id")
+"""The fields that an entry omits if they are None."""
 
 
-def trace(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
-    """Returns the history of ``event_id``, one entry per place where it was found, in order of time."""
-    entries: list[dict[str, Any]] = []
-    for place, table in _IN_OUTBOX.items():
-        entries += yield from _find_added(admin, table, [event_id], {"where": place})
-    entries += yield from _find_scheduled_actions(admin, event_id)
-    consumers = sorted((yield from recorded(admin.table)), key=lambda record: record.name)[:_CONSUMERS_MAX]
+class LogSearch(NamedTuple):
+    """How to read the broker's log."""
+
+    newest: int
+    """How many of each partition's newest records are read."""
+    advance: Callable[[], object] = lambda: None
+    """Called after each page."""
+
+
+def trace(admin: AdminSteps, event_id: str) -> Steps[list[Entry]]:
+    """Returns the entries of one event in one database, in order of time."""
+    found = yield from find_entries(admin, (yield from recorded(admin.table)), [event_id])
+    return in_order([entry for _, entry in found] + (yield from find_scheduled_actions(admin, event_id)))
+
+
+def find_entries(admin: AdminSteps, consumers: Iterable[StoredConsumer], ids: Sequence[str]) -> Steps[list[tuple[str, Entry]]]:
+    """Returns (id, entry) for each row of these events in the outbox and at ``consumers``."""
+    found: list[tuple[str, Entry]] = []
+    for place, table in IN_OUTBOX.items():
+        rows = yield from traces.added_events(admin, table, ids)
+        found += [(row.id, {"where": place, **_to_entry(row), "key": shown(row.key)}) for row in rows]
     for consumer in consumers:
-        entries += yield from _find_at_consumer(admin, consumer, event_id)
-    for source in sorted({str(entry["source"]) for entry in entries})[:10]:
-        for consumer in consumers:
-            ids = yield from _caused(admin, consumer, source, event_id)
-            entries += yield from _find_added(admin, "outbox", ids, {"where": "caused", "consumer": consumer.name})
-    return in_order(entries)
+        for place, fields in (yield from _find_at_consumer(admin, consumer.id, ids)):
+            found.append((fields.pop("id"), {"where": place, "consumer": consumer.name, **fields}))
+    return found
 
 
-def _find_at_consumer(admin: AdminSteps, consumer: StoredConsumer, event_id: str) -> Steps[list[dict[str, Any]]]:
-    inbox = yield from traces.inbox_rows(admin, consumer.id, event_id)
-    places: dict[str, Sequence[NamedTuple]] = {
-        "inbox": [row._replace(state=_INBOX.get(row.state, row.state)) for row in inbox],
-        "parked": (yield from traces.parked_rows(admin, consumer.id, event_id)),
-        "dead letter": (yield from traces.dead_letter_rows(admin, consumer.id, event_id)),
-        "effect": (yield from traces.effect_rows(admin, consumer.id, event_id)),
-    }
-    return [{"where": place, "consumer": consumer.name, **_to_entry(row)} for place, rows in places.items() for row in rows]
+def _find_at_consumer(admin: AdminSteps, consumer: int, ids: Sequence[str]) -> Steps[list[tuple[str, Entry]]]:
+    inbox = yield from traces.inbox_rows(admin, consumer, ids)
+    found = [("inbox", _to_entry(row) | {"state": _INBOX.get(row.state, row.state)}) for row in inbox]
+    for row in (yield from traces.parked_rows(admin, consumer, ids)):
+        blocker = yield from _find_blocker(admin, consumer, row)
+        found.append(("parked", _to_entry(row) | {"keyed": bool(row.keyed), "key": shown(row.key), "behind": blocker}))
+    letters = yield from traces.dead_letter_rows(admin, consumer, ids)
+    found += [("dead letter", _to_entry(letter) | {"key": shown(letter.key)}) for letter in letters]
+    return found + [("effect", _to_entry(call)) for call in (yield from traces.effect_rows(admin, consumer, ids))]
 
 
-def _to_entry(row: NamedTuple) -> dict[str, Any]:
-    """Converts a row to a trace entry. Omits ``name`` if it is None, since only tasks have one."""
-    return {field: value for field, value in row._asdict().items() if field != "name" or value is not None}
+def _find_blocker(admin: AdminSteps, consumer: int, row: traces.ParkedMessageLookupRow) -> Steps[Entry | None]:
+    """Returns the dead letter or the earlier message behind which a parked message waits, or None if it is its key's first."""
+    queue = key_rows.ConsumerOrderingKey(consumer, row.topic, bool(row.keyed), bytes(row.key))
+    for number in (yield from dead_letter_rows.holding(admin, queue)) if row.state == "held" else ():
+        letter = yield from letter_of(admin, number)
+        return {"id": letter.message_id, "dead_letter": number, "error": letter.error}
+    for first in (yield from key_rows.parked(admin, queue, 1)):
+        if (first["source"], first["id"]) != (row.source, row.id):
+            return {"id": first["id"], "dead_letter": None, "error": first["error"]}
+    return None
 
 
-def _caused(admin: AdminSteps, consumer: StoredConsumer, source: str, event_id: str) -> Steps[list[str]]:
-    """Returns the ids that the first events would have which the consumer emits while handling ``event_id``. The events that
-    end a saga instance count as caused by the event that started it."""
-    name = id_name((yield from carried(admin, consumer, to_show=True)), consumer.group)
-    ids = [derived_id(source, event_id, name, n) for n in range(CAUSED_MAX)]
-    if any(map(is_reply_topic, consumer.topics)):
-        ids += yield from _saga_end_event_ids(admin, instance_id(source, event_id, name))
-    return ids
-
-
-def _saga_end_event_ids(admin: AdminSteps, instance: str) -> Steps[list[str]]:
-    """Returns the ids that the events emitted at the end of a saga instance can have."""
-    try:
-        rows = yield from operations.find_by_id(admin, instance)
-    # The row cannot be read, and `sagas show` says why. The rest of the trace is still useful.
-    except ConfigError:
-        return []
-    ids = []
-    for row in rows:
-        last = next((entry.emitted for entry in reversed(row.record.timeline) if entry.emitted), ())[-CAUSED_MAX:]
-        ids += [saga_event_id(row.id, row.record.instance.stage, type, last[:n].count(type)) for n, type in enumerate(last)]
-    return ids
-
-
-def _find_added(admin: AdminSteps, table: OutboxTable, ids: list[str], about: dict[str, Any]) -> Steps[list[dict[str, Any]]]:
-    return [{**about, **_to_entry(row), "key": shown(row.key)} for row in (yield from traces.added_events(admin, table, ids))]
-
-
-def caused_earlier(databases: list[AdminDatabase], event_id: str, life: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Returns entries for caused events that have left the outbox: inboxes still have their ids, though not their types."""
-    possible: dict[str, dict[str, Any]] = {}
-    for database in databases:
-        for entry in life:
-            if (entry["service"], entry["where"], entry.get("state")) == (database.name, "inbox", "processed"):
-                row = database.ask(consumer_row(database.store.admin, entry["consumer"]))
-                possible |= dict.fromkeys(database.ask(_caused(database.store.admin, row, entry["source"], event_id)), entry)
-    ids = sorted(possible.keys() - {entry.get("id") for entry in life})
-    sources = {
-        id_: source for database in databases if ids for id_, source in database.ask(_find_received(database.store.admin, ids))
-    }
-    return [
-        {
-            **{name: entry[name] for name in ("service", "consumer", "at")},
-            "where": "caused",
-            "id": id_,
-            "source": sources[id_],
-            "type": None,
-        }
-        for id_, entry in possible.items()
-        if id_ in sources
-    ]
-
-
-def _find_received(admin: AdminSteps, ids: list[str]) -> Steps[list[tuple[str, str]]]:
-    received: list[tuple[str, str]] = []
-    for consumer in (yield from recorded(admin.table)):
-        received += yield from traces.received_sources(admin, consumer.id, ids[:10_000])
-    return received
+def _to_entry(row: NamedTuple) -> Entry:
+    return {field: value for field, value in row._asdict().items() if field not in _OPTIONAL or value is not None}
 
 
 def content(admin: AdminSteps, event_id: str, entry: dict[str, Any]) -> Steps[dict[str, Any] | None]:
@@ -153,15 +116,6 @@ def content(admin: AdminSteps, event_id: str, entry: dict[str, Any]) -> Steps[di
     return {"body": stored.body, "headers": [[name, as_text(value) or shown(value)] for name, value in headers]}
 
 
-def of_event(console: AdminSession, service: str | None, event_id: str) -> list[dict[str, Any]]:
-    """Returns the history of ``event_id`` in all databases, as ``trace`` does, and its long runs."""
-    return in_order(
-        {"service": database.name, **row}
-        for database in console.databases(service)
-        for row in database.ask(trace(database.store.admin, event_id)) + traced(console, database, event_id)
-    )
-
-
 def _find_waiting(admin: AdminSteps, key: bytes, prefixes: tuple[str, ...]) -> Steps[list[EventFoundByKey]]:
     """Returns the events of ``key`` that are found without reading a whole table: the latest of the outbox, parked ones, and
     open dead letters."""
@@ -174,39 +128,59 @@ def _find_waiting(admin: AdminSteps, key: bytes, prefixes: tuple[str, ...]) -> S
     return events
 
 
-def of_key(
-    console: AdminSession,
-    service: str | None,
-    key: bytes,
-    newest: int,
-    *,
-    advance: Callable[[], object],
-    note: Callable[[str], object],
-    whole_tables: bool = True,
-) -> list[EventFoundByKey]:
-    """Returns each event of ``key`` once, in order of time: from the tables, and from the ``newest`` records of each
-    partition. Calls ``advance`` after each page, and ``note`` for a broker that does not answer."""
-    events: dict[str, EventFoundByKey] = {}
-    for database in console.databases(service):
-        admin = database.store.admin
-        search = traces.key_in_all_tables(admin, key) if whole_tables else _find_waiting(admin, key, console.prefixes(database))
-        for event in database.ask(search):
-            events.setdefault(event.id, event)
-    read: set[tuple[str, str]] = set()
-    for chosen in console.app.chosen(service):
-        readers = {topic: c for c in chosen.consumers.values() if c.format is not None for topic in c.topics}
+def key_in_tables(admin: AdminSteps, key: bytes, prefixes: tuple[str, ...] | None) -> Steps[list[EventFoundByKey]]:
+    """Returns the events of ``key`` in one database. Reads whole tables, unless ``prefixes`` names the consumers to search."""
+    return traces.key_in_all_tables(admin, key) if prefixes is None else _find_waiting(admin, key, prefixes)
+
+
+def key_in_log(
+    console: AdminSession, services: Iterable[Service], key: bytes, search: LogSearch, note: Callable[[str], object]
+) -> Iterator[EventFoundByKey]:
+    """Yields the events of ``key`` among the newest records. Calls ``note`` for a broker that cannot be read."""
+    for record, decode in _read_log(console, services, search, note):
+        if record.key == key:
+            with suppress(Undecodable):
+                message, (topic, partition, offset) = decode(record), record.origin
+                yield EventFoundByKey(message.id, message.type, message.time or "", f"{topic} {partition}:{offset}")
+
+
+def related_in_log(
+    console: AdminSession, services: Iterable[Service], ids: Collection[str], search: LogSearch, note: Callable[[str], object]
+) -> list[Entry]:
+    """Returns entries for the newest records whose id, causation id or correlation id is among ``ids``."""
+    entries: list[Entry] = []
+    for record, decode in _read_log(console, services, search, note):
         try:
-            for broker, topic in readable(console, chosen):
+            message = decode(record)
+        except Undecodable:
+            continue
+        if any(id in ids for id in (message.id, message.causation_id, message.correlation_id)) and len(entries) < COUNT_MAX:
+            task = task_from(message.type, message.subject)
+            entries.append(
+                {"where": "log", "id": message.id, "source": message.source, "type": message.type, "key": shown(record.key)}
+                | {"at": message.time, "causation_id": message.causation_id, **record.origin._asdict()}
+                | ({} if task is None else {"name": task})
+            )
+    return entries
+
+
+def _read_log(
+    console: AdminSession, services: Iterable[Service], search: LogSearch, note: Callable[[str], object]
+) -> Iterator[tuple[Record, Callable[[Record], Message]]]:
+    """Yields the newest records of each topic that the services declare, each with the function that decodes it."""
+    read: set[tuple[str, str]] = set()
+    for service in services:
+        readers = {topic: c for c in service.consumers.values() if c.format is not None for topic in c.topics}
+        try:
+            for broker, topic in readable(console, service):
                 if (broker.url, topic) not in read:
                     read.add((broker.url, topic))
                     decode = _decoder(console, readers[topic]) if topic in readers else from_record
-                    for page in newest_records(broker, topic, newest):
-                        # An entry from the broker's log replaces one from a table, since it has the position.
-                        events |= {event.id: event for event in _in_log(page, key, decode)}
-                        advance()
+                    for page in newest_records(broker, topic, search.newest):
+                        yield from ((record, decode) for record in page)
+                        search.advance()
         except (ConfigError, PublishError) as error:
-            note(f"the topics of {chosen.name} could not be read: {error}")
-    return sorted(events.values(), key=lambda event: event.at)
+            note(f"the topics of {service.name} could not be read: {error}")
 
 
 def _decoder(console: AdminSession, consumer: Consumer) -> Callable[[Record], Message]:
@@ -219,30 +193,23 @@ def _decoder(console: AdminSession, consumer: Consumer) -> Callable[[Record], Me
     return format.message if note is None else lambda record: format.message(note.as_then(record))
 
 
-def _in_log(page: Iterable[Record], key: bytes, decode: Callable[[Record], Message]) -> Iterator[EventFoundByKey]:
-    for record in page:
-        if record.key == key:
-            with suppress(Undecodable):
-                message, (topic, partition, offset) = decode(record), record.origin
-                yield EventFoundByKey(message.id, message.type, message.time or "", f"{topic} {partition}:{offset}")
-
-
 def in_order(entries: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
     """Sorts entries by time. Entries without a time come last.
 
     The time of an outbox entry comes from the application's clock, all others from the database's.
     """
-    return sorted(entries, key=_when)
+    return sorted(entries, key=time_of)
 
 
-def _when(entry: dict[str, Any]) -> float:
+def time_of(entry: Entry) -> float:
+    """Returns an entry's Unix time, or infinity if it has no valid time."""
     try:
         return datetime.fromisoformat(entry["at"]).timestamp()
     except (TypeError, ValueError, OverflowError, OSError):
         return math.inf
 
 
-def _find_scheduled_actions(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
+def find_scheduled_actions(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
     """Returns what operators have done to this event while it was scheduled, as entries of ``trace``."""
     return [
         {"where": "scheduled", "state": _SCHEDULED_STATES[verb], "source": source, "by": by, "reason": reason, "at": at}

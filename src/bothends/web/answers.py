@@ -175,8 +175,10 @@ class RedrivePlan(TypedDict):
 
 class Message(TypedDict):
     life: Rows
+    story: Rows
     body: Body | None
     events: Rows
+    searched: Rows
 
 
 class ScheduledPage(Page):

@@ -16,6 +16,7 @@ from bothends.message import Record
 
 SHOWN_MAX = 100_000
 _HEX_MAX = 2_048
+_HEADERS_MAX, _HEADER_MAX = 200, 2_000
 
 
 def body_of(body: bytes | None) -> dict[str, Any]:
@@ -79,3 +80,9 @@ def edited(console: AdminSession, consumer: str, record: Record, typed: str) -> 
     if changes and after is not None:
         new = msgspec.json.format(new, indent=-1)
     return EditedMessageBody(new, changes, problem_with(console.declared(consumer), record, new))
+
+
+def cut_headers(headers: list[list[str]]) -> list[list[str]]:
+    return [
+        [text if len(text) <= _HEADER_MAX else f"{text[:_HEADER_MAX]}…" for text in pair] for pair in headers[:_HEADERS_MAX]
+    ]

@@ -21,6 +21,7 @@ from urllib.parse import urlencode
 
 import jinja2
 
+from bothends.admin import story_lines
 from bothends.base.config.settings import DECLARED
 from bothends.core import consequences
 from bothends.core.command_texts import argument, code_apart
@@ -125,10 +126,14 @@ def _templates() -> jinja2.Environment:
         diagram=diagram,
         by_hour=by_hour,
         runs=runs,
+        event_line=story_lines.event_line,
+        event_name=story_lines.name_of,
+        unfinished=story_lines.unfinished,
+        next_time=story_lines.next_time,
     )
     environment.filters.update(state_of=state_of, split_by_trouble=split_by_trouble)
     environment.tests["alerting"] = is_alerting
-    environment.globals.update(timedelta=timedelta, declared=DECLARED, consequences=consequences)
+    environment.globals.update(timedelta=timedelta, declared=DECLARED, consequences=consequences, NOT_STORED=story_lines.NOT_STORED)
     return environment
 
 

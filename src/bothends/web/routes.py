@@ -9,7 +9,7 @@ from typing import Any, Literal, NamedTuple, get_type_hints
 import msgspec
 
 from bothends import __version__
-from bothends.web import acts, answers, inputs, keys, limits, mutes, sagas, timers, views
+from bothends.web import acts, answers, inputs, keys, limits, mutes, sagas, story, timers, views
 from bothends.web.backend import DashboardRequestContext
 
 
@@ -75,7 +75,7 @@ ROUTES = [
     *_act("/jobs", acts.start_job),
     *_view("/jobs/{service}/{id}", views.job, "job", answers.Job),
     *_act("/jobs/{service}/{id}/cancel", acts.cancel_job),
-    *_view("/message", views.message, "message", answers.Message),
+    *_view("/message", story.message, "message", answers.Message),
     *_view("/running", views.running, "running", answers.Running),
     DashboardRoute("GET", "/scheduled", timers.scheduled_form, "html", "scheduled"),
     DashboardRoute("GET", "/api/scheduled", timers.scheduled, "json", answer=answers.ScheduledPage),

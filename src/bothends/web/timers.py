@@ -15,8 +15,7 @@ from bothends.stores.timers.scheduled_rows import ScheduledEventRow
 from bothends.web import inputs
 from bothends.web.acts import OperatorActionResult
 from bothends.web.backend import DashboardRequestContext
-from bothends.web.bodies import body_of
-from bothends.web.views import cut_headers
+from bothends.web.bodies import body_of, cut_headers
 
 _NAME_MAX = 60
 

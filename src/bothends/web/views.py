@@ -8,33 +8,31 @@ from contextlib import suppress
 from typing import Any
 
 from bothends.admin import causes as admin_causes
-from bothends.admin import dead_letters, open_calls, trace
+from bothends.admin import dead_letters, open_calls
 from bothends.admin import keys as admin_keys
 from bothends.admin import outbox as admin_outbox
 from bothends.admin.console import AdminDatabase
 from bothends.admin.consumers import workers
 from bothends.admin.redrive_preview import expired_requests, preview
-from bothends.admin.running import longest_first, runs, traced
+from bothends.admin.running import longest_first, runs
 from bothends.admin.status_types import Comparison, ConsumerStatus
 from bothends.base.config.resolving import shown, unknown_variables
 from bothends.core.display import parse
 from bothends.core.open_calls import needs_decision
 from bothends.engine.repairs import redrive_jobs
 from bothends.engine.repairs.dead_letters import DeadLetterFilter
-from bothends.engine.repairs.errors import OperatorTargetNotFound, TooSlow
+from bothends.engine.repairs.errors import OperatorTargetNotFound
 from bothends.engine.repairs.redrive import sorting
 from bothends.errors import ConfigError, hint
 from bothends.features.lost_events import missing_events
 from bothends.stores.operations.audit_log import audit_rows
-from bothends.web import answers, inputs, lost_events
+from bothends.web import answers, inputs, lost_events, story
 from bothends.web.backend import DashboardRequestContext, count_missing
-from bothends.web.bodies import body_of, editable
+from bothends.web.bodies import body_of, cut_headers, editable
 
 Data = dict[str, Any]
 _READ_MAX = 2_000
 """Largest number of a partition's records that a page reads."""
-_HEADERS_MAX, _HEADER_MAX = 200, 2_000
-_EVENTS_MAX = 100
 
 
 def status(visit: DashboardRequestContext, _: inputs.Input) -> Data:
@@ -159,7 +157,6 @@ def letter(visit: DashboardRequestContext, asked: inputs.DashboardItemIdInput) -
     parts = database.ask(sorting(admin, visit.console.broker_of, waiting, _READ_MAX))
     cause = DeadLetterFilter(consumer=details["consumer"], fingerprint=details["fingerprint"])
     others = [other.id for other in database.ask(dead_letters.letters(admin, cause, limit=2)) if other.id != asked.id]
-    notes: list[str] = []
     return details | {
         "next_of_cause": next(iter(others), None),
         "service": asked.service,
@@ -171,66 +168,12 @@ def letter(visit: DashboardRequestContext, asked: inputs.DashboardItemIdInput) -
         "overtaken": bool(parts.overtaken),
         "unsure": bool(parts.unsure),
         "expired": bool(database.ask(expired_requests(visit.console, admin, waiting))),
-        "life": _life(visit, details["message_id"], notes) if details["message_id"] else [],
-        "notes": notes,
+        **story.of_dead_letter(visit, details["message_id"]),
     }
 
 
 def letter_version(letter: Data) -> str:
     return f"{letter['state']}.{letter['redrives']}.{letter['edited_hash'] or ''}"
-
-
-def cut_headers(headers: list[list[str]]) -> list[list[str]]:
-    return [
-        [text if len(text) <= _HEADER_MAX else f"{text[:_HEADER_MAX]}…" for text in pair] for pair in headers[:_HEADERS_MAX]
-    ]
-
-
-def _life(visit: DashboardRequestContext, event_id: str, notes: list[str]) -> list[Data]:
-    history: list[Data] = []
-    for database in visit.databases():
-        try:
-            rows = database.ask(trace.trace(database.store.admin, event_id)) + traced(visit.console, database, event_id)
-        except TooSlow:
-            notes.append(
-                f"the database of {database.name} did not respond in time; use `bothends trace`, which has a longer timeout"
-            )
-            continue
-        history += [
-            {"service": database.name, **row} for row in rows if "consumer" not in row or visit.owns(database, row["consumer"])
-        ]
-    return trace.in_order(history + trace.caused_earlier(visit.databases(), event_id, history))
-
-
-def message(visit: DashboardRequestContext, asked: inputs.Search) -> Data:
-    """The history of the event with this id, including the events that it caused. Otherwise, the events with this key."""
-    text = asked.q.strip()
-    notes = list[str]()
-    life = _life(visit, text, notes)
-    events = (
-        []
-        if life
-        else trace.of_key(
-            visit.console, None, parse(text), _READ_MAX, advance=lambda: None, note=notes.append, whole_tables=False
-        )
-    )
-    if len(events) > _EVENTS_MAX:
-        notes.append(f"showing the latest {_EVENTS_MAX} of at least {len(events)} events")
-    sources = {service.source for service in visit.console.app.services}
-    contents = (_stored(visit, row, text) for row in life if "consumer" in row or row["source"] in sources)
-    stored = next((content for content in contents if content is not None), None)
-    return {
-        "life": life,
-        "body": stored and body_of(stored["body"]),
-        "headers": cut_headers(stored["headers"]) if stored else [],
-        "events": [event._asdict() for event in events[-_EVENTS_MAX:]],
-        "notes": notes,
-    }
-
-
-def _stored(visit: DashboardRequestContext, row: Data, event_id: str) -> Data | None:
-    database = visit.database(row["service"])
-    return database.ask(trace.content(database.store.admin, event_id, row))
 
 
 def running(visit: DashboardRequestContext, asked: inputs.DashboardListInput) -> answers.Running:

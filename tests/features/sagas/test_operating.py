@@ -201,13 +201,31 @@ def test_a_stored_command_without_a_key_is_erased_under_its_id(world, bothends):
     assert [one.name for one in world.steps()] == ["part.book#2"]
 
 
+def test_the_trace_of_a_key_has_deadlines_compensations_and_their_replies(world, bothends):
+    world.add(Wanted("t"))
+    world.answer(Book("a"), Booked())
+    world.h.advance(2 * HOUR)
+    world.settle()
+    world.answer(Free("a"), Booked())
+    [start] = [event for event in bothends.json("trace", "--key", "t") if event["type"] == "trip.wanted"]
+    tree = [(entry["type"], sum("trace" in below for below in entry["trace"])) for entry in start["trace"] if "trace" in entry]
+    assert sorted(pair for pair in tree if str(pair[0]).startswith("part.")) == [
+        ("part.book", 0),
+        ("part.book", 1),
+        ("part.free", 1),
+    ]
+    assert [entry["where"] for entry in start["trace"] if ".due." in entry.get("id", "")] == ["received"]
+    assert "aborted, but the outcome of a step is still open" in bothends("trace", "--key", "t")
+
+
 def test_the_trace_of_a_start_shows_the_end(world, bothends):
     world.add(Wanted("t", "a"))
     bothends("sagas", "abort", "trips", "t", "--yes")
     start = bothends.json("sagas", "show", "trips", "t")["timeline"][0]["message_id"]
     assert "trip.ended" in bothends("trace", start)
     world.h.connection().execute(open_store(world.url).admin.write("update {s}.sagas set format = 2"))
-    assert "processed" in bothends("trace", start)
+    assert "Handled by travel.trips" in bothends("trace", start)
+    assert "a newer release of bothends has stored the instance" in bothends.err
 
 
 def test_instances_are_listed_by_how_and_when_they_ended(world, bothends, monkeypatch):

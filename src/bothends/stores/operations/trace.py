@@ -1,14 +1,17 @@
-"""Finds the rows of one event, or of one key, in all tables of a database."""
+"""Finds the rows of some events, or of one key, in all tables of a database."""
 
 from collections.abc import Iterable, Sequence
 from typing import Any, Literal, NamedTuple
 
+import msgspec
+
+from bothends.base.codecs.cloudevents import unpack_attributes
 from bothends.core.message_names import TASK_TYPE
 from bothends.stores.common.parked_messages import KEY
-from bothends.stores.dialect import SqlBuilder
+from bothends.stores.dialect import AdminSteps, SqlBuilder
 from bothends.stores.message_names import name_in, of_task
 from bothends.stores.on_dead import ON_DEAD
-from bothends.stores.operations.queries import SCAN_MAX, listed
+from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 from bothends.stores.timers.scheduled_rows import NOT_WITHDRAWN
@@ -18,7 +21,14 @@ ContentTable = Literal["outbox", "held", "delayed", "timers", "parked", "dead_le
 
 _KEY_EVENTS_MAX = 1_000
 """Largest number of events of one key that are returned from each table and topic."""
-_OF_ONE_EVENT = "= :id and consumer = :consumer limit 100"
+_OF_EVENTS = f"{{text:ids}} and consumer = :consumer limit {COUNT_MAX}"
+_WAITING: dict[OutboxTable, str] = {
+    "outbox": f"case when deliver_at > {{now}} and {NOT_WITHDRAWN} then {{at:deliver_at}} end, null, null, null",
+    "held": "null, state, case when error = '' then reason else error end, {at:next_at}",
+    "delayed": "{at:deliver_at}, null, null, null",
+    "timers": "{at:due_at}, null, error, null",
+}
+"""The columns for ``due_at``, ``state``, ``error`` and ``next_at`` of a ``TracedOutboxRow``."""
 _CONTENT: dict[ContentTable, str] = {
     "outbox": "outbox where id",
     "held": "held where id",
@@ -39,10 +49,16 @@ class TracedOutboxRow(NamedTuple):
     topic: str
     key: bytes | None
     at: str
+    due_at: str | None
+    state: str | None
+    error: str | None
+    next_at: str | None
+    correlation_id: str | None
     name: str | None
 
 
 class TracedInboxRow(NamedTuple):
+    id: str
     source: str
     state: str
     """The inbox state, as the single letter that is stored."""
@@ -50,7 +66,9 @@ class TracedInboxRow(NamedTuple):
 
 
 class ParkedMessageLookupRow(NamedTuple):
+    id: str
     source: str
+    type: str
     topic: str
     partition: int
     offset: int
@@ -58,12 +76,21 @@ class ParkedMessageLookupRow(NamedTuple):
     reason: str
     error: str
     at: str
+    keyed: bool
+    key: bytes
+    """The ordering key behind which the message waits, or its id if it is not ``keyed``."""
+    state: str | None
+    """The state of that key."""
+    next_at: str | None
     name: str | None
 
 
 class DeadLetterLookupRow(NamedTuple):
+    id: str
     dead_letter: int
     source: str
+    type: str
+    key: bytes | None
     state: str
     topic: str
     partition: int
@@ -77,12 +104,22 @@ class DeadLetterLookupRow(NamedTuple):
 
 
 class ExternalCallStatusRow(NamedTuple):
+    id: str
     effect: str
     source: str
     state: str
     key: str
     runs: int
     at: str
+
+
+class ConsumerReadingState(NamedTuple):
+    """The facts about a consumer that explain why its inbox lacks an event."""
+
+    paused: bool
+    seen_age_s: float
+    knows_since_s: float
+    """The Unix time up to which the consumer may have skipped events at its first start, or its inbox rows may be purged."""
 
 
 class TracedEventContent(NamedTuple):
@@ -100,53 +137,65 @@ class EventFoundByKey(NamedTuple):
     where: str
 
 
-# One event
+# Events by id
 
 
 def added_events(texts: SqlBuilder, table: OutboxTable, ids: Sequence[str]) -> Steps[list[TracedOutboxRow]]:
     """Returns the events with these ids in one of the outbox's tables, from any source."""
-    params: dict[str, Any] = {}
     not_withdrawn = f" and {NOT_WITHDRAWN}" if table == "delayed" else ""
     result = yield texts.sql(
-        f"select id, source, type, topic, key, time, {of_task('attributes')} from {{s}}.{table} "
-        f"where id in ({listed(params, 'id', ids)}){not_withdrawn} limit 1000",
-        **params,
+        f"select id, source, type, topic, key, time, {_WAITING[table]}, attributes, {of_task('attributes')} "
+        f"from {{s}}.{table} where id {{text:ids}}{not_withdrawn} limit {COUNT_MAX}",
+        ids=texts.values(ids),
     )
-    return [TracedOutboxRow._make(_decode_task_name(row)) for row in result.rows]
+    rows = [(*row[:-2], _attribute(row[-2], "correlationid"), row[-1]) for row in result.rows]
+    return [TracedOutboxRow._make(_decode_task_name(row)) for row in rows]
 
 
-def inbox_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[TracedInboxRow]]:
-    query = f"select source, state, {{at:changed_at}} from {{s}}.inbox where id {_OF_ONE_EVENT}"
-    result = yield texts.sql(query, consumer=consumer, id=id)
+def _attribute(attributes: str | None, name: str) -> str | None:
+    """Returns one CloudEvents attribute of an outbox row, or None if it is missing or the column is damaged."""
+    try:
+        return unpack_attributes(attributes).get(name)
+    except msgspec.DecodeError:
+        return None
+
+
+def inbox_rows(texts: SqlBuilder, consumer: int, ids: Sequence[str]) -> Steps[list[TracedInboxRow]]:
+    query = f"select id, source, state, {{at:changed_at}} from {{s}}.inbox where id {_OF_EVENTS}"
+    result = yield texts.sql(query, consumer=consumer, ids=texts.values(ids))
     return [TracedInboxRow._make(row) for row in result.rows]
 
 
-def parked_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[ParkedMessageLookupRow]]:
+def parked_rows(texts: SqlBuilder, consumer: int, ids: Sequence[str]) -> Steps[list[ParkedMessageLookupRow]]:
+    of_key = (
+        "from {s}.blocked_keys k where k.consumer = p.consumer and k.topic = p.topic and k.keyed = p.keyed and k.key = p.key"
+    )
     result = yield texts.sql(
-        "select source, topic, record_partition, record_offset, attempts, reason, error, {at:parked_at}, "
-        f"{of_task('headers')} from {{s}}.parked where id {_OF_ONE_EVENT}",
+        "select id, source, type, topic, record_partition, record_offset, attempts, reason, error, {at:parked_at}, keyed, key, "
+        f"(select k.state {of_key}), (select {{at:k.next_at}} {of_key} and k.state not in ('held', 'waiting')), "
+        f"{of_task('headers')} from {{s}}.parked p where id {_OF_EVENTS}",
         consumer=consumer,
-        id=id,
+        ids=texts.values(ids),
     )
     return [ParkedMessageLookupRow._make(_decode_task_name(row)) for row in result.rows]
 
 
-def dead_letter_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[DeadLetterLookupRow]]:
+def dead_letter_rows(texts: SqlBuilder, consumer: int, ids: Sequence[str]) -> Steps[list[DeadLetterLookupRow]]:
     result = yield texts.sql(
-        "select id, source, state, topic, record_partition, record_offset, attempts, redrives, reason, error, {at:at}, "
-        f"{of_task('headers')} from {{s}}.dead_letters where message_id {_OF_ONE_EVENT}",
+        "select message_id, id, source, type, record_key, state, topic, record_partition, record_offset, attempts, redrives, "
+        f"reason, error, {{at:at}}, {of_task('headers')} from {{s}}.dead_letters where message_id {_OF_EVENTS}",
         consumer=consumer,
-        id=id,
+        ids=texts.values(ids),
     )
     return [DeadLetterLookupRow._make(_decode_task_name(row)) for row in result.rows]
 
 
-def effect_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[ExternalCallStatusRow]]:
+def effect_rows(texts: SqlBuilder, consumer: int, ids: Sequence[str]) -> Steps[list[ExternalCallStatusRow]]:
     result = yield texts.sql(
-        f"select name, source, state, key, runs, {{at:changed_at}} from {{s}}.effects "
-        f"where name <> '{ON_DEAD}' and message_id {_OF_ONE_EVENT}",
+        f"select message_id, name, source, state, key, runs, {{at:changed_at}} from {{s}}.effects "
+        f"where name <> '{ON_DEAD}' and message_id {_OF_EVENTS}",
         consumer=consumer,
-        id=id,
+        ids=texts.values(ids),
     )
     return [ExternalCallStatusRow._make(row) for row in result.rows]
 
@@ -156,12 +205,56 @@ def _decode_task_name(row: Sequence[Any]) -> Iterable[Any]:
     return *row[:-1], name_in(TASK_TYPE, row[-1]) if row[-1] else None
 
 
-def received_sources(texts: SqlBuilder, consumer: int, ids: Sequence[str]) -> Steps[list[tuple[str, str]]]:
-    """Returns (id, source) of those of these events that the consumer's inbox has."""
+def dropped_ids(texts: SqlBuilder, consumer: int, ids: Sequence[str]) -> Steps[list[str]]:
+    """Returns those of these events that the consumer has skipped on purpose, and that therefore have no inbox row."""
+    result = yield texts.sql(f"select id from {{s}}.dropped where id {_OF_EVENTS}", consumer=consumer, ids=texts.values(ids))
+    return [id for (id,) in result.rows]
+
+
+def reading_state(texts: SqlBuilder, consumer: int) -> Steps[ConsumerReadingState | None]:
+    result = yield texts.sql(
+        "select paused, {age:seen_at}, purged_until, case when start_at = 'earliest' then 0 else {unixof:started_at} end "
+        "from {s}.consumers where id = :consumer",
+        consumer=consumer,
+    )
+    if not result.rows:
+        return None
+    paused, seen_age_s, purged_until_s, started_s = result.rows[0]
+    return ConsumerReadingState(bool(paused), float(seen_age_s), max(float(purged_until_s), float(started_s)))
+
+
+def causes_in_outbox(texts: AdminSteps, correlation_ids: Sequence[str]) -> Steps[list[tuple[str, str]]]:
+    """Returns (id, causation id) of the events that mention one of these ids, among the latest ``SCAN_MAX`` rows of the outbox
+    and as many held, delayed and timer events. A reply has its correlation id among its headers."""
     params: dict[str, Any] = {}
-    query = f"select id, source from {{s}}.inbox where consumer = :consumer and id in ({listed(params, 'id', ids)}) limit 1000"
-    result = yield texts.sql(query, consumer=consumer, **params)
-    return [(id, source) for id, source in result.rows]
+    mentions = []
+    for n, id in enumerate(correlation_ids):
+        params |= {f"text_{n}": msgspec.json.encode(id).decode(), f"bytes_{n}": msgspec.msgpack.encode(id.encode())}
+        mentions += [texts.contains("attributes", f"text_{n}"), texts.contains("headers", f"bytes_{n}")]
+    links: list[tuple[str, str]] = []
+    for rows in ("outbox order by seq desc", "held", "delayed", "timers") if mentions else ():
+        result = yield texts.sql(
+            f"select id, attributes from (select id, attributes, headers from {{s}}.{rows} limit {SCAN_MAX}) latest "
+            f"where attributes is not null and ({' or '.join(mentions)}) limit {COUNT_MAX}",
+            **params,
+        )
+        links += [(id, cause) for id, attributes in result.rows if (cause := _attribute(attributes, "causationid"))]
+    return links
+
+
+def stuck_at_saga(texts: AdminSteps, consumer: int, instance: str) -> Steps[list[str]]:
+    """Returns the ids of the replies and deadlines of a saga instance that are parked or are open dead letters. Their headers
+    contain the instance's id."""
+    ids: list[str] = []
+    for column, rows in (("id", "parked where"), ("message_id", "dead_letters where state = 'open' and")):
+        result = yield texts.sql(
+            f"select {column} from (select {column}, headers from {{s}}.{rows} consumer = :consumer limit {SCAN_MAX}) stuck "
+            f"where {texts.contains('headers', 'instance')} limit {_KEY_EVENTS_MAX}",
+            consumer=consumer,
+            instance=f"{instance}.".encode(),
+        )
+        ids += [id for (id,) in result.rows if id]
+    return ids
 
 
 def content_of(

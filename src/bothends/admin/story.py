@@ -1,0 +1,455 @@
+"""Builds the *story* of an event or a key: a tree of the events that followed from it, in all databases of the application.
+
+No table stores this tree. An event is linked to its cause in three ways:
+
+- A handler derives the ids of its events from the message's id, so the possible ids can be looked up.
+- A saga instance stores its steps and the ids of the messages that it has received.
+- Replies, and events with a chosen id, name their cause in an attribute. The outboxes and the broker's log are searched for it.
+
+The search goes through the tree level by level, and looks up all ids of a level together.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
+
+from bothends.admin import story_sagas, trace
+from bothends.admin.console import AdminDatabase, AdminSession
+from bothends.admin.running import traced
+from bothends.admin.trace import IN_OUTBOX, Entry, LogSearch, in_order, time_of
+from bothends.admin.unreceived import find_unreceived
+from bothends.base.config.urls import mask
+from bothends.base.ids import derived_id, instance_id
+from bothends.core.display import parse, shown
+from bothends.core.times import rfc3339
+from bothends.errors import BothendsError
+from bothends.service import Service
+from bothends.stores.carried_over import carried, id_name
+from bothends.stores.consumers import StoredConsumer, recorded
+from bothends.stores.contract import AdminSteps
+from bothends.stores.operations.trace import EventFoundByKey, causes_in_outbox
+from bothends.stores.sagas.instance import instance_of
+from bothends.stores.sagas.instance_rows import SagaRow
+from bothends.stores.steps import Steps
+
+T = TypeVar("T")
+EVENTS_MAX, DEPTH_MAX = 500, 30
+"""Largest number of events in a story, and of events in a chain of causes."""
+FOLLOWED_MAX = 100
+"""Largest number of a key's events that are followed. The latest are chosen."""
+_ORDINALS = 50
+"""How many of a handler's possible event ids are looked up at once. The next ones follow if the second half has an event."""
+_IDS_PER_QUERY, _SOURCES_MAX, _CORRELATIONS_MAX, _CONSUMERS_MAX = 5_000, 10, 20, 1_000
+
+
+class _Link(NamedTuple):
+    """Says that an event, if it exists, belongs below the event ``parent``."""
+
+    parent: str
+    service: str | None = None
+    consumer: str | None = None
+    where: str = "caused"
+    """``received`` for a message that a saga instance has received, and that ``parent`` has not caused."""
+    is_certain: bool = False
+    """Whether the event is known to have existed, even if none of its rows is left."""
+    more: Callable[[], None] | None = None
+    """Proposes the handler's next ids. Called if this event exists."""
+
+
+@dataclass(eq=False)
+class _Event:
+    id: str
+    entries: list[Entry] = field(default_factory=list)
+    link: _Link | None = None
+    children: list[_Event] = field(default_factory=list)
+
+    def first(self, name: str) -> Any:
+        """Returns the event's type, key, topic or a similar field from the first entry that has it, or None."""
+        entries = [entry for entry in self.entries if entry["where"] not in ("effect", "saga")]  # they have keys of their own
+        return next((entry[name] for entry in entries if entry.get(name) and (name != "key" or entry.get("keyed", True))), None)
+
+    @property
+    def added(self) -> Entry | None:
+        """The entry from the event's producer or from the broker's log."""
+        return next((entry for entry in self.entries if entry["where"] in (*IN_OUTBOX, "log")), None)
+
+
+class StorySearch:
+    """Follows events through an application's databases. Use one instance for one story.
+
+    A database that fails is left out from then on, and ``notes`` says so. With ``for_page``, the search for a key reads no
+    whole table, and consumers of other applications are left out.
+    """
+
+    def __init__(
+        self, console: AdminSession, service: str | None = None, *, for_page: bool = False, away: Sequence[str] = ()
+    ) -> None:
+        self._console, self._for_page = console, for_page
+        self.notes: list[str] = []
+        """What the search could not read, and where it stopped."""
+        self.errors: list[BothendsError] = []
+        """The errors of the databases that could not be searched."""
+        self._services: dict[AdminDatabase, list[Service]] = {}
+        self._consumers: dict[AdminDatabase, list[tuple[StoredConsumer, str]]] = {}
+        """Each database's consumers, with the name from which they derive ids."""
+        self._events: dict[str, _Event] = {}
+        self._proposed: dict[str, _Link] = {}
+        """The links whose events are looked up next."""
+        self._links: dict[str, _Link] = {}
+        """All links that were proposed so far."""
+        self._caused: dict[str, list[str]] = {}
+        """The ids of the events that name a cause, by the id of that cause."""
+        self._logged: dict[str, Entry] = {}
+        self._instances: dict[str, SagaRow] = {}
+        """The saga instances that were read, by id."""
+        self._shown_instances: set[str] = set()
+        self._types: dict[str, str] = {}
+        """The message types that saga instances remember, by message id."""
+        self._key: str | None = None
+        for chosen in console.app.chosen(service):
+            if chosen.name in away:
+                self._note(f"the database of {chosen.name} was not searched, because it cannot be read")
+            else:
+                self._open(chosen)
+
+    def _open(self, service: Service) -> None:
+        try:
+            database = self._console.database(service)
+        except BothendsError as error:
+            self._give_up(service.name, error)
+            return
+        self._services.setdefault(database, []).append(service)
+        if database not in self._consumers:
+            consumers = self._ask(database, read_consumers)
+            self._consumers[database] = [pair for pair in consumers if self._shows(database, pair[0])]
+
+    def _shows(self, database: AdminDatabase, consumer: StoredConsumer) -> bool:
+        if not self._for_page or consumer.name.startswith(self._console.prefixes(database)):
+            return True
+        return any(consumer.names.intersection(self._console.names(declared)) for declared in self._console.app.declared())
+
+    def _note(self, text: str) -> None:
+        if text not in self.notes:
+            self.notes.append(text)
+
+    def _give_up(self, name: str, error: BothendsError) -> None:
+        self.errors.append(error)
+        advice = "; `bothends trace` has a longer timeout" if self._for_page else ""
+        self._note(f"the database of {name} was not searched completely: {error}{advice}")
+
+    def _ask(self, database: AdminDatabase, make: Callable[[AdminSteps], Steps[list[T]]]) -> list[T]:
+        return self._try(database, lambda: database.ask(make(database.store.admin)))
+
+    def _try(self, database: AdminDatabase, read: Callable[[], list[T]]) -> list[T]:
+        """Returns what ``read`` finds, or nothing if the database fails or has failed before."""
+        if database in self._services:
+            try:
+                return read()
+            except BothendsError as error:
+                self._give_up(", ".join(service.name for service in self._services.pop(database)), error)
+        return []
+
+    @property
+    def searched(self) -> list[dict[str, Any]]:
+        """The databases that have answered every query, each with its services and its URL without secrets."""
+        return [
+            {"services": [service.name for service in services], "database": mask(database.store.url)}
+            for database, services in self._services.items()
+        ]
+
+    def _reachable(self) -> list[Service]:
+        return [service for services in self._services.values() for service in services]
+
+    def _sagas(self) -> Iterator[tuple[AdminDatabase, StoredConsumer, str]]:
+        for database, consumers in self._consumers.items():
+            yield from ((database, consumer, name) for consumer, name in consumers if story_sagas.may_be_saga(consumer))
+
+    def find_key(self, key: bytes, log: LogSearch) -> list[EventFoundByKey]:
+        """Returns each event with this key once, in order of time, and the first event of each saga instance with this key."""
+        self._key = shown(key)
+        events: dict[str, EventFoundByKey] = {}
+        for database in list(self._services):
+            prefixes = self._console.prefixes(database) if self._for_page else None
+            for event in self._ask(database, partial(trace.key_in_tables, key=key, prefixes=prefixes)):
+                events.setdefault(event.id, event)
+        # An entry from the broker's log replaces one from a table, since it has the position.
+        events |= {event.id: event for event in trace.key_in_log(self._console, self._reachable(), key, log, self._note)}
+        for database, consumer, _ in self._sagas():
+            for row in self._find_instances(database, consumer, keys=[key]):
+                for first in (entry for entry in row.record.timeline[:1] if entry.message_id):
+                    at = rfc3339(row.started_s + first.at_s)
+                    events.setdefault(first.message_id, EventFoundByKey(first.message_id, first.what, at, "sagas"))
+                    self._instances[row.id] = row
+        return sorted(events.values(), key=lambda event: event.at)
+
+    def has_rows(self, event_id: str) -> bool:
+        """Returns whether a database has an entry for this id, and if so, follows the event by its derived ids."""
+        self._walk([event_id])
+        if not self._events[event_id].entries:
+            del self._events[event_id]
+        return event_id in self._events
+
+    def follow(self, ids: Sequence[str], log: LogSearch | None) -> None:
+        """Finds these events and all that they caused. Without ``log``, it only looks up ids, and searches for no causation id
+        in the outboxes or the broker."""
+        self._walk([id for id in ids if id not in self._events])
+        if log is not None:
+            self._find_causes(log)
+            self._walk([])
+        self._add_unreceived()
+
+    def _walk(self, roots: Sequence[str]) -> None:
+        """Looks up the roots and the proposed events, and then whatever each level leads to."""
+        level = [self._events.setdefault(id, _Event(id)) for id in roots]
+        found = self._look_up(roots)
+        for event in level:
+            # All messages that could not be decoded have the empty id, so only the key tells them apart.
+            event.entries = [entry for entry in found.get(event.id, []) if event.id or entry.get("key") == self._key]
+        # Each round but the last takes proposals of new events, or of a handler's next ids, and both are limited.
+        while level or self._proposed:
+            self._complete(level)
+            self._propose_for(level)
+            level = self._take_proposed()
+
+    def _look_up(self, ids: Sequence[str]) -> dict[str, list[Entry]]:
+        found: dict[str, list[Entry]] = {}
+        for database, consumers in self._consumers.items():
+            for start in range(0, len(ids), _IDS_PER_QUERY):
+                some = ids[start : start + _IDS_PER_QUERY]
+                find = partial(trace.find_entries, consumers=[consumer for consumer, _ in consumers], ids=some)
+                for id, entry in self._ask(database, find):
+                    found.setdefault(id, []).append({"service": database.name, **entry})
+        return found
+
+    def _complete(self, level: Sequence[_Event]) -> None:
+        """Adds the entries that are not found by the id alone: operators' actions, long runs, and records of the log."""
+        for database in self._consumers if level else ():
+            ids = [event.id for event in level]
+            names = {consumer.name for consumer, _ in self._consumers[database]}
+            found = self._ask(database, partial(_find_actions, ids=ids))
+            found += self._try(database, partial(traced, self._console, database, ids))
+            for id, entry in found:
+                if "consumer" not in entry or entry["consumer"] in names:
+                    self._events[id].entries.append({"service": database.name, **entry})
+        for event in level:
+            self._add_logged(event)
+
+    def _add_logged(self, event: _Event) -> bool:
+        """Adds the event's record from the log, unless its outbox row tells the same. Returns whether it did."""
+        if event.added is not None or event.id not in self._logged:
+            return False
+        event.entries.append(self._logged[event.id])
+        return True
+
+    def _propose(self, id: str, link: _Link) -> None:
+        self._proposed.setdefault(id, self._links.setdefault(id, link))
+
+    def _propose_for(self, level: Sequence[_Event]) -> None:
+        for database, consumer, name in self._sagas():
+            self._propose_from_saga(level, database, consumer, name)
+        for event in level:
+            for database, consumers in self._consumers.items():
+                for consumer, name in consumers:
+                    self._propose_from_handler(event, database, consumer, name)
+            self._propose_named(event)
+
+    def _propose_named(self, event: _Event) -> None:
+        for id in self._caused.get(event.id, ()):
+            self._propose(id, _Link(event.id))
+
+    def _propose_from_handler(self, event: _Event, database: AdminDatabase, consumer: StoredConsumer, name: str) -> None:
+        """Proposes the ids that a consumer gives to the events that it emits for ``event``. A consumer may have no inbox, so
+        reading the event's topic is enough."""
+        places = {entry["where"] for entry in _entries_at(event, database, consumer)}
+        declared = self._console.declared(consumer.name)
+        topic = event.first("topic")
+        if places or topic in consumer.topics or (topic is None and declared is not None and not declared.inbox):
+            link = _Link(event.id, database.name, consumer.name)
+            for source in _sources(event):
+                self._propose_ordinals(link, source, name, range(_ORDINALS))
+                if "dead letter" in places:  # the ordinals of an on_dead function count down from -1
+                    self._propose_ordinals(link, source, name, range(-1, -1 - _ORDINALS, -1))
+
+    def _propose_ordinals(self, link: _Link, source: str, name: str, ordinals: range) -> None:
+        following = range(ordinals.stop, 2 * ordinals.stop - ordinals.start, ordinals.step)
+        with_more = link._replace(more=partial(self._propose_ordinals, link, source, name, following))
+        for n, ordinal in enumerate(ordinals):
+            if (id := derived_id(source, link.parent, name, ordinal)) not in self._links:
+                self._propose(id, with_more if 2 * n >= len(ordinals) else link)
+
+    def _find_instances(
+        self, database: AdminDatabase, consumer: StoredConsumer, *, ids: Iterable[str] = (), keys: Iterable[bytes] = ()
+    ) -> list[SagaRow]:
+        find = partial(story_sagas.find_instances, consumer=consumer.id, ids=ids, keys=keys)
+        found = self._ask(database, find)
+        for error in (text for text in found if isinstance(text, str)):
+            self._note(f"an instance of {consumer.name} could not be read: {error}")
+        return [row for row in found if isinstance(row, SagaRow)]
+
+    def _propose_from_saga(self, level: Sequence[_Event], database: AdminDatabase, consumer: StoredConsumer, name: str) -> None:
+        """Shows each saga instance once, below the earliest event of ``level`` that it has received."""
+        handled = [event for event in level if _entries_at(event, database, consumer)]
+        ids = {instance_id(source, event.id, name) for event in handled for source in _sources(event)}
+        causes = {event.link.parent for event in handled if event.link} | {event.id for event in handled}
+        ids |= {instance_of(cause) for cause in causes if "." in cause}
+        keys = {parse(key) for event in handled if (key := event.first("key"))}
+        rows = {row.id: row for row in self._instances.values() if row.consumer == consumer.id}
+        if handled:
+            rows |= {row.id: row for row in self._find_instances(database, consumer, ids=sorted(ids), keys=sorted(keys))}
+        level_ids = {event.id for event in level}
+        for row in rows.values():
+            timeline = row.record.timeline
+            position = next((n for n, entry in enumerate(timeline) if entry.message_id in level_ids), None)
+            if position is not None and row.id not in self._shown_instances:
+                self._instances[row.id] = row
+                self._shown_instances.add(row.id)
+                link = _Link(timeline[position].message_id, database.name, consumer.name)
+                self._show_instance(database, row, position, link)
+
+    def _show_instance(self, database: AdminDatabase, row: SagaRow, position: int, link: _Link) -> None:
+        about = {"service": database.name, "consumer": link.consumer}
+        self._events[link.parent].entries.append(about | story_sagas.describe(row))
+        messages = story_sagas.messages_since(row, position)
+        self._types |= story_sagas.types_of(row)
+        for id in messages.sent:
+            self._propose(id, link._replace(is_certain=True))
+        for id in messages.emitted:
+            self._propose(id, link)
+        for command, reply in messages.replies:
+            if command in messages.sent:
+                self._caused.setdefault(command, []).append(reply)
+            else:
+                messages.received.append(reply)
+        for id in messages.received + self._ask(database, partial(story_sagas.find_stuck, row=row)):
+            if id not in self._events:
+                self._propose(id, link._replace(where="received"))
+
+    def _take_proposed(self) -> list[_Event]:
+        """Looks up the proposed events, and adds those that exist to the tree. Returns the new ones."""
+        proposed, self._proposed = self._proposed, {}
+        found = self._look_up([id for id in proposed if id not in self._events])
+        level = []
+        for id, link in proposed.items():
+            event = self._events.get(id)
+            if event is None and not (id in found or id in self._logged or link.is_certain):
+                continue
+            ancestors = self._ancestors(link.parent)
+            if event is None and (len(self._events) >= EVENTS_MAX or len(ancestors) >= DEPTH_MAX):
+                self._note(
+                    f"the story is incomplete, because the search stops at {EVENTS_MAX} events or {DEPTH_MAX} levels; "
+                    "`bothends trace ID` continues from one of its events"
+                )
+                continue
+            if event is None:
+                event = self._events[id] = _Event(id, found.get(id, []))
+                level.append(event)
+            if event.link is None and id not in ancestors and len(ancestors) < DEPTH_MAX:
+                event.link = link
+                self._events[link.parent].children.append(event)
+            if link.more is not None:
+                link.more()
+        return level
+
+    def _ancestors(self, id: str) -> list[str]:
+        """Returns this id, and those of the events above it in the tree."""
+        ids = [id]
+        while (link := self._events[ids[-1]].link) is not None:
+            ids.append(link.parent)
+        return ids
+
+    def _find_causes(self, log: LogSearch) -> None:
+        """Proposes the events that name one of the story's events as their cause."""
+        events = list(self._events.values())
+        correlations = [row.record.correlation_id for row in self._instances.values()]
+        correlations += [event.first("correlation_id") or (None if event.link else event.id) for event in reversed(events)]
+        known = list(dict.fromkeys(filter(None, correlations)))
+        links = []
+        for database in self._consumers:
+            links += self._ask(database, partial(causes_in_outbox, correlation_ids=known[:_CORRELATIONS_MAX]))
+        if self._may_lack_outbox_rows():
+            logs = [service for service in self._reachable() if self._has_log(service)]
+            for entry in trace.related_in_log(self._console, logs, {*known, *self._events}, log, self._note):
+                self._logged.setdefault(entry["id"], {"service": logs[0].name, **entry})
+            links += [(id, entry["causation_id"]) for id, entry in self._logged.items() if entry["causation_id"]]
+        for id, cause in links:
+            self._caused.setdefault(cause, []).append(id)
+        self._propose_for([event for event in events if self._add_logged(event)])
+        for event in events:
+            self._propose_named(event)
+
+    def _has_log(self, service: Service) -> bool:
+        return bool(self._console.app.settings[service.name].broker_url) and self._console.has_positions(service)
+
+    def _may_lack_outbox_rows(self) -> bool:
+        """Returns whether only the broker may know some of the story. SQLite, for example, deletes published events."""
+        events = self._events.values()
+        with_rows = {event.added["service"] for event in events if event.added}
+        return any(event.added is None or any(entry["service"] not in with_rows for entry in event.entries) for event in events)
+
+    def _add_unreceived(self) -> None:
+        sent = {event.id: (event.added, event.entries) for event in self._events.values() if event.added}
+        for database, services in list(self._services.items()):
+            for id, entry in self._try(database, partial(find_unreceived, self._console, database, services, sent)):
+                self._events[id].entries.append({"service": database.name, **entry})
+
+    def roots(self) -> list[str]:
+        """Returns the ids of the events that no other event of the story has caused."""
+        return [event.id for event in self._events.values() if event.link is None]
+
+    def tree(self, event_id: str) -> Entry:
+        """Returns an event with its entries in ``trace``. Among these, each caused event is again such a tree."""
+        event = self._events[event_id]
+        own = in_order(event.entries)
+        children = sorted(map(self._branch, event.children), key=time_of)
+        return {
+            "id": event.id,
+            "type": event.first("type") or self._types.get(event.id),
+            **{name: event.first(name) for name in ("source", "topic", "key")},
+            **({"name": name} if (name := event.first("name")) else {}),
+            "at": (event.added or next(iter(own), {})).get("at"),
+            "trace": in_order(own + children),
+        }
+
+    def _branch(self, event: _Event) -> Entry:
+        link = event.link
+        assert link is not None
+        tree = self.tree(event.id)
+        if link.consumer is None:
+            link = link._replace(**self._sender(self._events[link.parent], tree["source"]))
+        service = link.service or event.first("service")
+        return {"service": service, "where": link.where, "consumer": link.consumer, **tree}
+
+    def _sender(self, cause: _Event, source: str | None) -> dict[str, Any]:
+        """Returns the service and the name of the consumer that has sent an event with this source, if only one can have."""
+        senders = {
+            (entry["service"], entry["consumer"])
+            for entry in cause.entries
+            if (declared := self._console.declared(entry.get("consumer", ""))) and declared.service.source == source
+        }
+        return dict(zip(("service", "consumer"), senders.pop(), strict=True)) if len(senders) == 1 else {}
+
+
+def _entries_at(event: _Event, database: AdminDatabase, consumer: StoredConsumer) -> list[Entry]:
+    return [entry for entry in event.entries if (entry["service"], entry.get("consumer")) == (database.name, consumer.name)]
+
+
+def _sources(event: _Event) -> list[str]:
+    return sorted({entry["source"] for entry in event.entries if entry.get("source")})[:_SOURCES_MAX]
+
+
+def read_consumers(admin: AdminSteps) -> Steps[list[tuple[StoredConsumer, str]]]:
+    """Returns a database's consumers, each with the name from which it derives ids."""
+    consumers = []
+    for consumer in sorted((yield from recorded(admin.table)), key=lambda record: record.name)[:_CONSUMERS_MAX]:
+        consumers.append((consumer, id_name((yield from carried(admin, consumer, to_show=True)), consumer.group)))
+    return consumers
+
+
+def _find_actions(admin: AdminSteps, ids: Sequence[str]) -> Steps[list[tuple[str, Entry]]]:
+    found: list[tuple[str, Entry]] = []
+    for id in ids:
+        found += [(id, entry) for entry in (yield from trace.find_scheduled_actions(admin, id))]
+    return found
