@@ -71,6 +71,10 @@ class _Event:
         entries = [entry for entry in self.entries if entry["where"] not in ("effect", "saga")]  # they have keys of their own
         return next((entry[name] for entry in entries if entry.get(name) and (name != "key" or entry.get("keyed", True))), None)
 
+    def height(self) -> int:
+        """Returns the number of levels that this event and those below it take."""
+        return 1 + max((child.height() for child in self.children), default=0)
+
     @property
     def added(self) -> Entry | None:
         """The entry from the event's producer or from the broker's log."""
@@ -105,9 +109,10 @@ class StorySearch:
         self._logged: dict[str, Entry] = {}
         self._instances: dict[str, SagaRow] = {}
         """The saga instances that were read, by id."""
-        self._shown_instances: set[str] = set()
-        self._types: dict[str, str] = {}
-        """The message types that saga instances remember, by message id."""
+        self._hidden_instances: set[tuple[AdminDatabase, str]] = set()
+        """Those of them that are not in the tree yet."""
+        self._remembered: dict[str, Entry] = {}
+        """What saga instances store about their messages, by message id."""
         self._key: str | None = None
         for chosen in console.app.chosen(service):
             if chosen.name in away:
@@ -182,7 +187,7 @@ class StorySearch:
                 for first in (entry for entry in row.record.timeline[:1] if entry.message_id):
                     at = rfc3339(row.started_s + first.at_s)
                     events.setdefault(first.message_id, EventFoundByKey(first.message_id, first.what, at, "sagas"))
-                    self._instances[row.id] = row
+                    self._keep_instance(database, row)
         return sorted(events.values(), key=lambda event: event.at)
 
     def has_rows(self, event_id: str) -> bool:
@@ -293,38 +298,45 @@ class StorySearch:
         """Shows each saga instance once, below the earliest event of ``level`` that it has received."""
         handled = [event for event in level if _entries_at(event, database, consumer)]
         ids = {instance_id(source, event.id, name) for event in handled for source in _sources(event)}
-        causes = {event.link.parent for event in handled if event.link} | {event.id for event in handled}
-        ids |= {instance_of(cause) for cause in causes if "." in cause}
+        # The id of a command or a deadline begins with that of its instance, and a reply names its command.
+        named = [id for event in level for id in (event.id, event.first("causation_id")) if id and id.count(".") >= 2]
         keys = {parse(key) for event in handled if (key := event.first("key"))}
-        rows = {row.id: row for row in self._instances.values() if row.consumer == consumer.id}
-        if handled:
-            rows |= {row.id: row for row in self._find_instances(database, consumer, ids=sorted(ids), keys=sorted(keys))}
+        if ids or named:
+            for row in self._find_instances(
+                database, consumer, ids=sorted(ids.union(map(instance_of, named))), keys=sorted(keys)
+            ):
+                self._keep_instance(database, row)
         level_ids = {event.id for event in level}
-        for row in rows.values():
+        for row in self._instances.values():
             timeline = row.record.timeline
-            position = next((n for n, entry in enumerate(timeline) if entry.message_id in level_ids), None)
-            if position is not None and row.id not in self._shown_instances:
-                self._instances[row.id] = row
-                self._shown_instances.add(row.id)
-                link = _Link(timeline[position].message_id, database.name, consumer.name)
-                self._show_instance(database, row, position, link)
+            if row.consumer == consumer.id and (database, row.id) in self._hidden_instances:
+                position = next((n for n, entry in enumerate(timeline) if entry.message_id in level_ids), None)
+                if position is not None:
+                    self._hidden_instances.remove((database, row.id))
+                    self._show_instance(
+                        database, row, position, _Link(timeline[position].message_id, database.name, consumer.name)
+                    )
+
+    def _keep_instance(self, database: AdminDatabase, row: SagaRow) -> None:
+        if row.id not in self._instances:
+            self._instances[row.id] = row
+            self._hidden_instances.add((database, row.id))
+            self._remembered |= story_sagas.remembered(row)
+            for command, reply in story_sagas.messages_since(row, 0).replies:
+                self._caused.setdefault(command, []).append(reply)
 
     def _show_instance(self, database: AdminDatabase, row: SagaRow, position: int, link: _Link) -> None:
         about = {"service": database.name, "consumer": link.consumer}
         self._events[link.parent].entries.append(about | story_sagas.describe(row))
         messages = story_sagas.messages_since(row, position)
-        self._types |= story_sagas.types_of(row)
         for id in messages.sent:
             self._propose(id, link._replace(is_certain=True))
         for id in messages.emitted:
             self._propose(id, link)
-        for command, reply in messages.replies:
-            if command in messages.sent:
-                self._caused.setdefault(command, []).append(reply)
-            else:
-                messages.received.append(reply)
-        for id in messages.received + self._ask(database, partial(story_sagas.find_stuck, row=row)):
-            if id not in self._events:
+        others = messages.received + [reply for command, reply in messages.replies if command not in messages.sent]
+        for id in others + self._ask(database, partial(story_sagas.find_stuck, row=row)):
+            # Another event with the key stays a root, but a deadline belongs to its instance.
+            if id not in self._events or instance_of(id) == row.id:
                 self._propose(id, link._replace(where="received"))
 
     def _take_proposed(self) -> list[_Event]:
@@ -346,7 +358,7 @@ class StorySearch:
             if event is None:
                 event = self._events[id] = _Event(id, found.get(id, []))
                 level.append(event)
-            if event.link is None and id not in ancestors and len(ancestors) < DEPTH_MAX:
+            if event.link is None and id not in ancestors and len(ancestors) + event.height() <= DEPTH_MAX:
                 event.link = link
                 self._events[link.parent].children.append(event)
             if link.more is not None:
@@ -402,14 +414,14 @@ class StorySearch:
     def tree(self, event_id: str) -> Entry:
         """Returns an event with its entries in ``trace``. Among these, each caused event is again such a tree."""
         event = self._events[event_id]
-        own = in_order(event.entries)
+        own, remembered = in_order(event.entries), self._remembered.get(event.id, {})
         children = sorted(map(self._branch, event.children), key=time_of)
         return {
             "id": event.id,
-            "type": event.first("type") or self._types.get(event.id),
+            "type": event.first("type") or remembered.get("type"),
             **{name: event.first(name) for name in ("source", "topic", "key")},
             **({"name": name} if (name := event.first("name")) else {}),
-            "at": (event.added or next(iter(own), {})).get("at"),
+            "at": (event.added or {}).get("at") or remembered.get("at") or next((entry["at"] for entry in own), None),
             "trace": in_order(own + children),
         }
 

@@ -168,7 +168,7 @@ def _describe_saga(entry: Entry) -> StoryLine:
         return StoryLine(entry, "good" if entry["state"] == "finished" else "soft", "Saga", text)
     if entry["waits_for"]:
         text += f", waiting for {', '.join(entry['waits_for'])}"
-    elif entry["state"] in ("finished", "aborted"):
+    elif entry["state"] in ("finished", "aborted") and not entry["trouble"]:
         text += ", but the outcome of a step is still open"
     text += f", needs an operator ({entry['trouble'].replace('_', ' ')})" if entry["trouble"] else ""
     command = f"bothends sagas show {shlex.quote(entry['consumer'])} {shlex.quote(parse(entry['key']).decode())}"

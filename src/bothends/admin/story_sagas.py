@@ -1,15 +1,17 @@
 """Finds the saga instances that a story's events have reached, and the ids of the messages that each has sent and received."""
 
-from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections import Counter, deque
+from collections.abc import Iterable, Iterator
 from typing import Literal, NamedTuple
 
 from bothends.admin.trace import Entry
 from bothends.base.codecs.requests import is_reply_topic
+from bothends.base.events import describe as describe_event
 from bothends.base.ids import saga_event_id
 from bothends.core.display import shown
 from bothends.core.times import rfc3339
 from bothends.errors import ConfigError
+from bothends.service.sagas.handler import SagaDeadlineMessage
 from bothends.stores.consumers import StoredConsumer
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import trace as traces
@@ -19,6 +21,7 @@ from bothends.stores.sagas.instance_rows import SagaRow
 from bothends.stores.steps import Steps
 
 _UNDO = "undo of "
+_DEADLINE = describe_event(SagaDeadlineMessage).type
 
 
 class SagaMessages(NamedTuple):
@@ -77,28 +80,31 @@ def describe(row: SagaRow) -> Entry:
     }
 
 
-def types_of(row: SagaRow) -> dict[str, str]:
-    """Returns the types of an instance's messages by id, as far as the instance stores them. For a failure reply, it
-    stores the reason instead."""
-    types = {}
-    for entry in row.record.timeline:
-        if _is_reply(row, entry):
-            types[entry.message_id] = entry.what.rpartition(": ")[2]
-        elif not _step_of(entry):
-            types[entry.message_id] = entry.what
-        types |= _emitted(row, entry)
+def remembered(row: SagaRow) -> dict[str, Entry]:
+    """Returns the ``type`` and the time ``at`` of an instance's messages by id, for messages whose own rows are gone. Of a
+    failure reply, the instance stores the reason instead of the type."""
+    known: dict[str, tuple[str, float | None]] = {}
+    timeline = row.record.timeline
+    for entry in timeline:
+        is_deadline = entry.message_id.startswith(f"{row.id}.")
+        known[entry.message_id] = _DEADLINE if is_deadline else entry.what.rpartition(": ")[2], entry.at_s
+        known |= {id: (type, entry.at_s) for id, type in _emitted(row, entry).items()}
+    positions = _positions_of_steps(row)
     for step in row.record.instance.steps:
-        types[message_id(row.id, step.name, "do")] = step.command.type
+        sent_s = timeline[positions[step.name]].at_s if step.name in positions else None
+        known[message_id(row.id, step.name, "do")] = step.command.type, sent_s
         if step.undo is not None:
-            types[message_id(row.id, step.name, "undo")] = step.undo.type
-    return types
+            known[message_id(row.id, step.name, "undo")] = step.undo.type, step.since_s
+    return {
+        id: {"type": type, "at": None if at_s is None else rfc3339(row.started_s + at_s)} for id, (type, at_s) in known.items()
+    }
 
 
 def messages_since(row: SagaRow, position: int) -> SagaMessages:
     """Returns the messages of an instance from this position of its timeline on."""
     timeline = row.record.timeline[position:]
     steps = {step.name for step in row.record.instance.steps}
-    found = SagaMessages(list(_sent(row, timeline, is_whole=position == 0)), [], [], [])
+    found = SagaMessages(list(_sent(row, position)), [], [], [])
     for entry in timeline:
         found.emitted.extend(_emitted(row, entry))
         if _is_reply(row, entry) and (step := _step_of(entry)) in steps:
@@ -130,13 +136,26 @@ def _emitted(row: SagaRow, entry: SagaTimelineEntry) -> dict[str, str]:
     }
 
 
-def _sent(row: SagaRow, timeline: Sequence[SagaTimelineEntry], *, is_whole: bool) -> Iterator[str]:
-    """Yields the ids of the commands that the end of a timeline has sent. The timeline has only their types, so these are the
-    last steps of each type."""
-    left = Counter(type for entry in timeline for type in entry.sent)
-    for step in reversed(row.record.instance.steps):
-        if step.undo is not None and step.status in ("undoing", "undone") and (is_whole or step.undo.type in left):
-            yield message_id(row.id, step.name, "undo")
-        if is_whole or left[step.command.type] > 0:
-            left[step.command.type] -= 1
+def _sent(row: SagaRow, position: int) -> Iterator[str]:
+    """Yields the ids of the commands and compensations that were sent from this position of the timeline on."""
+    positions = _positions_of_steps(row)
+    types = {type for entry in row.record.timeline[position:] for type in entry.sent}
+    for step in row.record.instance.steps:
+        if positions.get(step.name, 0) >= position:
             yield message_id(row.id, step.name, "do")
+        if step.undo is not None and step.status in ("undoing", "undone") and (position == 0 or step.undo.type in types):
+            yield message_id(row.id, step.name, "undo")
+
+
+def _positions_of_steps(row: SagaRow) -> dict[str, int]:
+    """Returns the position of the timeline entry that has sent each step, by the step's name. An entry has only the types of
+    its commands, so they are matched in order. A long timeline lacks entries after its first, so the others are matched from
+    the end."""
+    names: dict[str, deque[str]] = {}
+    for step in row.record.instance.steps:
+        names.setdefault(step.command.type, deque()).append(step.name)
+    timeline = row.record.timeline
+    positions = {names[type].popleft(): 0 for first in timeline[:1] for type in first.sent if names.get(type)}
+    for position in range(len(timeline) - 1, 0, -1):
+        positions |= {names[type].pop(): position for type in timeline[position].sent if names.get(type)}
+    return positions

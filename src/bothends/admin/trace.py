@@ -45,7 +45,7 @@ _WITH_CONTENT: dict[str, ContentTable] = {**IN_OUTBOX, "parked": "parked", "dead
 """The table that holds an event's content, by the ``where`` of its trace entry."""
 _SCHEDULED_STATES = {"scheduled cancel": "cancelled", "scheduled run": "run_now", "scheduled too late": "too_late"}
 """The state that ``trace`` shows for each audit verb."""
-_OPTIONAL = ("name", "due_at", "state", "error", "next_at", "correlation_id")
+_OPTIONAL = ("name", "due_at", "state", "error", "next_at", "correlation_id", "causation_id")
 """The fields that an entry omits if they are None."""
 
 

@@ -206,7 +206,7 @@ def test_the_trace_of_a_key_has_deadlines_compensations_and_their_replies(world,
     world.answer(Book("a"), Booked())
     world.h.advance(2 * HOUR)
     world.settle()
-    world.answer(Free("a"), Booked())
+    world.answer(Free("a"), FailureReply("permanent", ""))
     [start] = [event for event in bothends.json("trace", "--key", "t") if event["type"] == "trip.wanted"]
     tree = [(entry["type"], sum("trace" in below for below in entry["trace"])) for entry in start["trace"] if "trace" in entry]
     assert sorted(pair for pair in tree if str(pair[0]).startswith("part.")) == [
@@ -215,7 +215,17 @@ def test_the_trace_of_a_key_has_deadlines_compensations_and_their_replies(world,
         ("part.free", 1),
     ]
     assert [entry["where"] for entry in start["trace"] if ".due." in entry.get("id", "")] == ["received"]
-    assert "aborted, but the outcome of a step is still open" in bothends("trace", "--key", "t")
+    assert all(entry["at"] for entry in start["trace"] if "trace" in entry)
+    assert "needs an operator (undo failed)" in bothends("trace", "--key", "t")
+
+
+def test_the_trace_of_a_command_has_what_the_saga_has_sent_since_its_reply(world, bothends):
+    world.add(Wanted("t"))
+    world.answer(Book("a"), Booked())
+    world.answer(Book("b"), Full())
+    undo, refused = (step["message_id"] for step in bothends.json("sagas", "show", "trips", "t")["steps"])
+    assert undo in bothends("trace", refused)
+    assert undo.replace(".undo", ".do") not in bothends.out
 
 
 def test_the_trace_of_a_start_shows_the_end(world, bothends):

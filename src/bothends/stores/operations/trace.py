@@ -54,6 +54,7 @@ class TracedOutboxRow(NamedTuple):
     error: str | None
     next_at: str | None
     correlation_id: str | None
+    causation_id: str | None
     name: str | None
 
 
@@ -148,7 +149,9 @@ def added_events(texts: SqlBuilder, table: OutboxTable, ids: Sequence[str]) -> S
         f"from {{s}}.{table} where id {{text:ids}}{not_withdrawn} limit {COUNT_MAX}",
         ids=texts.values(ids),
     )
-    rows = [(*row[:-2], _attribute(row[-2], "correlationid"), row[-1]) for row in result.rows]
+    rows = [
+        (*row[:-2], _attribute(row[-2], "correlationid"), _attribute(row[-2], "causationid"), row[-1]) for row in result.rows
+    ]
     return [TracedOutboxRow._make(_decode_task_name(row)) for row in rows]
 
 
