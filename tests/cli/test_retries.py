@@ -28,7 +28,7 @@ broken, sent = {"down", "odd"}, []
 
 def deliver(hook: Due) -> None:
     if hook.tenant in broken:
-        raise (Transient if hook.tenant == "down" else KeyError)(f'"by": "good" {hook.number}')
+        raise (Transient if hook.tenant == "down" else KeyError)(f'"by": "good" {hook.number} {"€" * 200}')
     sent.append(hook.number)
 
 def declare(name, by=None, limit=None):
@@ -53,7 +53,7 @@ def rows(store, project, monkeypatch):
 
 
 def test_one_tenants_failures_are_named_and_retried_after_the_fix(bothends, rows, project):
-    (project / "shop.py").write_text(HOOKS)
+    (project / "shop.py").write_text(HOOKS, "utf-8")
     bothends("topics", "create")
     [service], shop = load("shop").services, sys.modules["shop"]
     rows.connection.begin()

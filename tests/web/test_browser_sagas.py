@@ -12,6 +12,6 @@ from tests.web.test_sagas import travel as travel
 @pytest.mark.parametrize("world", ["sqlite"], indirect=True)
 def test_both_pages_are_readable(travel):
     with browsing(travel) as page:
-        for link in ("Sagas", MARKUP):
+        for link in ("Sagas", "Aborted", MARKUP):
             press(page, link)
             look(page)

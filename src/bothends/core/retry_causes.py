@@ -6,8 +6,8 @@ The cause is stored at the end of the last entry. So a query can read and match 
 import json
 from typing import NamedTuple
 
-END_CHARACTERS = 400
-"""The number of characters at the end of a history that contain the cause."""
+END_BYTES = 400
+"""The number of bytes at the end of a history that contain the cause."""
 _FINGERPRINT = '"fingerprint": "'
 
 
@@ -33,12 +33,13 @@ def history_with_cause(history: str, cause: RetryCause) -> str:
     return json.dumps([*earlier, last | fields], ensure_ascii=False)
 
 
-def cause_in(history_end: str) -> RetryCause:
-    """Reads the cause from a failure history, or from its last ``END_CHARACTERS``."""
-    if (start := history_end.rfind(_FINGERPRINT)) < 0:
+def cause_in(history_end: bytes | memoryview | None) -> RetryCause:
+    """Reads the cause from the last ``END_BYTES`` of a failure history, which may begin in the middle of a character."""
+    text = bytes(history_end or b"").decode(errors="replace")
+    if (start := text.rfind(_FINGERPRINT)) < 0:
         return RetryCause()
     try:
-        fields, _ = json.JSONDecoder().raw_decode("{" + history_end[start:])
+        fields, _ = json.JSONDecoder().raw_decode("{" + text[start:])
     except ValueError:  # the row was edited by hand
         return RetryCause()
     return RetryCause(fields["fingerprint"], fields.get("by"))

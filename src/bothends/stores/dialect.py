@@ -152,6 +152,11 @@ class AdminSteps(SqlBuilder):
         type."""
         return f"position(:{param} in {column}) > 0"
 
+    def last_bytes(self, column: str, count: int) -> str:
+        """Returns SQL for about the last ``count`` bytes of the text in ``column``, in UTF-8. Counting characters would be
+        several times slower."""
+        return f"substr(convert_to({column}, 'UTF8'), octet_length({column}) - {count - 1:d})"
+
     def prepare(self) -> Steps[None]:
         """Prepares the caller's transaction for a migration: blocks other migrations until it ends, and creates the schema.
         Raises ConfigError if the database cannot hold our tables. Does nothing if only one transaction can write at a time."""

@@ -281,6 +281,7 @@ def _reading(found: Documents, letters: dict[str, dict]) -> None:
         f"dead show {letters['edited']['id']}",
         "dead jobs",
         "keys list",
+        "keys list --group fingerprint",
         f"keys show held {_STOCK}",
         "trace --key held",
         *(f"trace {id_}" for id_ in ("done", "held", "later", "delayed", "stuck", "waits")),
@@ -337,7 +338,14 @@ def _undoing(found: Documents) -> None:
         with _dashboard(found, trips.travel) as ask:
             ask("/api/sagas")
             ask("/api/sagas/instance?saga=trips&key=t")
-        for line in ("list", "show trips t", "check", "abort trips t", "resolve trips t part.book#1 --done"):
+        for line in (
+            "list",
+            "list --status aborted",
+            "show trips t",
+            "check",
+            "abort trips t",
+            "resolve trips t part.book#1 --done",
+        ):
             found.command(f"sagas {line}")
 
 
@@ -417,6 +425,7 @@ def _repairing(found: Documents, letters: dict[str, dict]) -> None:
         "dead redrive --outbox --dry-run",
         "dead redrive --outbox",
         f"dead discard {stuck['seq']} --outbox",
+        f"keys retry --all {_STOCK}",
         f"keys retry later {_STOCK}",
         f"keys skip skipped {_STOCK}",
         f"keys replace later {_STOCK} --body body.json",

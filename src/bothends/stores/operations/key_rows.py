@@ -9,7 +9,7 @@ from bothends.stores.common.parked_messages import KEY
 from bothends.stores.dialect import COUNT, AdminSteps
 from bothends.stores.message_names import name_in, of_task
 from bothends.stores.operations.queries import counted, named
-from bothends.stores.operations.retry_rows import HISTORY_END, IS_FIRST_OF_KEY, RetryingKeySelection, selects
+from bothends.stores.operations.retry_rows import IS_FIRST_OF_KEY, RetryingKeySelection, history_end, selects
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
 
@@ -76,7 +76,7 @@ def longest_waiting(
         f"""select k.topic, k.keyed, k.key, k.state, {{age:k.since}}, {{at:k.next_at}},
                (select count(*) from (select 1 from {{s}}.parked c where {of_key} limit :cap) counted),
                case when not k.keyed then p.type end, case when not k.keyed then {of_task("headers", "p")} end,
-               coalesce(p.attempts, 0), coalesce(p.error, ''), coalesce({HISTORY_END}, '')
+               coalesce(p.attempts, 0), coalesce(p.error, ''), {history_end(admin)}
             from (select * from {{s}}.blocked_keys k where k.consumer = :consumer and {selected}
                   {"" if state is None else "and k.state = :state"} {order} limit :limit) k
             left join {{s}}.parked p on {IS_FIRST_OF_KEY} {order}""",
@@ -160,7 +160,7 @@ def parked(admin: AdminSteps, queue: ConsumerOrderingKey, limit: int) -> Steps[l
     """Returns the first parked messages of a key, without their bodies and headers."""
     result = yield admin.sql(
         f"""select position, id, source, type, record_partition, record_offset, attempts, crashes, redrives, reason,
-               error, {{at:parked_at}}, {of_task("headers")}, {HISTORY_END} from {{s}}.parked p where {KEY}
+               error, {{at:parked_at}}, {of_task("headers")}, {history_end(admin)} from {{s}}.parked p where {KEY}
             order by position limit :limit""",
         **queue._asdict(),
         limit=limit,

@@ -3,7 +3,7 @@
 from typing import Any, NamedTuple
 
 from bothends.core.consuming import HandlerStuck
-from bothends.core.retry_causes import END_CHARACTERS, RetryCause, cause_in
+from bothends.core.retry_causes import END_BYTES, RetryCause, cause_in
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.message_names import name_in, of_task
 from bothends.stores.steps import Steps
@@ -14,10 +14,6 @@ IS_FIRST_OF_KEY = (
     "and h.key = k.key order by h.position limit 1)"
 )
 """The SQL condition that the parked message ``p`` is the first one of the blocked key ``k``."""
-HISTORY_END = (
-    f"substr(p.history, case when length(p.history) > {END_CHARACTERS} then length(p.history) - {END_CHARACTERS} else 1 end)"
-)
-"""SQL for the part of the history of the parked message ``p`` that ``cause_in`` needs."""
 _HAS_FAILED = "(p.attempts > 0 or p.reason = 'unavailable')"
 
 
@@ -47,11 +43,17 @@ class RetryingMessage(NamedTuple):
     next_at: str
 
 
+def history_end(admin: AdminSteps) -> str:
+    """Returns SQL for the part of the history of the parked message ``p`` that ``cause_in`` needs."""
+    return admin.last_bytes("p.history", END_BYTES)
+
+
 def selects(admin: AdminSteps, selection: RetryingKeySelection, *of_message: str) -> tuple[str, dict[str, Any]]:
     """Returns an SQL condition for the selected blocked keys ``k``, and its parameters. ``of_message`` has further conditions
     for the key's first message ``p``."""
-    patterns = {f"pattern_{n}": text for n, text in enumerate(RetryCause(selection.fingerprint, selection.value).patterns())}
-    conditions = [*of_message, *(admin.contains(HISTORY_END, name) for name in patterns)]
+    texts = RetryCause(selection.fingerprint, selection.value).patterns()
+    patterns = {f"pattern_{n}": text.encode() for n, text in enumerate(texts)}
+    conditions = [*of_message, *(admin.contains(history_end(admin), name) for name in patterns)]
     # A scalar subquery is looked up for each key. The planner may turn EXISTS into a scan of all parked messages.
     first = f"(select {' and '.join(conditions)} from {{s}}.parked p where {IS_FIRST_OF_KEY})" if conditions else "true"
     return first + ("" if selection.topic is None else " and k.topic = :topic"), {**patterns, "topic": selection.topic}
@@ -63,7 +65,7 @@ def failed_messages(
     """Returns the failed first messages of up to ``most`` retrying keys, the longest blocked first."""
     selected, params = selects(admin, selection, _HAS_FAILED)
     result = yield admin.sql(
-        f"""select {HISTORY_END}, p.type, {of_task("headers", "p")}, p.reason, p.error, p.attempts, {{age:k.since}},
+        f"""select {history_end(admin)}, p.type, {of_task("headers", "p")}, p.reason, p.error, p.attempts, {{age:k.since}},
                {{at:k.next_at}}
             from (select * from {{s}}.blocked_keys k where k.consumer = :consumer and k.state <> 'waiting'
                   and k.state = 'retrying' and {selected} order by k.since limit :most) k

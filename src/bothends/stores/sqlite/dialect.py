@@ -64,6 +64,9 @@ class SqliteAdminSteps(AdminSteps):
     def contains(self, column: str, param: str) -> str:
         return f"instr({column}, :{param}) > 0"
 
+    def last_bytes(self, column: str, count: int) -> str:
+        return f"substr(cast({column} as blob), -{count:d})"
+
     def exists(self) -> Sql:
         return Sql("select exists (select 1 from sqlite_master where name = 'bothends_meta')")
 
