@@ -298,6 +298,8 @@ class Shop:
         """Returns values with which the route works."""
         values = self.values | (self.of_resend if route.path.endswith("/resend") else {})
         values |= {"name": "warehouse", "running": 3} if "/limits/" in route.path else {}
+        if route.path.endswith("/sagas"):
+            del values["until"]
         values |= {"seen": 0} if route.path.endswith("/keys/retry") else {}
         return {
             name: values[name] for name in route.takes.__struct_fields__ if name in values and f"{{{name}}}" not in route.path

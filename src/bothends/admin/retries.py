@@ -56,10 +56,9 @@ class RetryingGroups(NamedTuple):
 
 
 def groups(admin: AdminSteps, consumer: str, selection: RetryingKeySelection = ALL) -> Steps[RetryingGroups]:
-    """Groups a consumer's 10,000 oldest retrying messages. If there are more, the counts are lower bounds."""
+    """Groups up to 10,000 of a consumer's retrying messages. If there are more, the counts are lower bounds."""
     number = (yield from consumer_row(admin, consumer)).id
-    messages = yield from retry_rows.failed_messages(admin, number, selection, COUNT_MAX)
-    is_capped = len(messages) >= COUNT_MAX
+    messages, is_capped = yield from retry_rows.failed_messages(admin, number, selection, COUNT_MAX)
     return RetryingGroups(
         [_describe(consumer, group, is_capped) for group in _split(messages, _error_of)],
         [_describe(consumer, group, is_capped) for group in _split(messages, lambda message: message.cause.value)],

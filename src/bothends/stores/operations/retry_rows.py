@@ -61,20 +61,25 @@ def selects(admin: AdminSteps, selection: RetryingKeySelection, *of_message: str
 
 def failed_messages(
     admin: AdminSteps, consumer: int, selection: RetryingKeySelection, most: int
-) -> Steps[list[RetryingMessage]]:
-    """Returns the failed first messages of up to ``most`` retrying keys, the longest blocked first."""
-    selected, params = selects(admin, selection, _HAS_FAILED)
+) -> Steps[tuple[list[RetryingMessage], bool]]:
+    """Returns the failed first messages of retrying keys, the longest blocked first, and whether the search stopped at ``most``
+    keys. Keys that are due are the first to be left out, because their messages may not have failed, as after a redrive."""
+    selected, params = selects(admin, selection)
     result = yield admin.sql(
-        f"""select {history_end(admin)}, p.type, {of_task("headers", "p")}, p.reason, p.error, p.attempts, {{age:k.since}},
-               {{at:k.next_at}}
+        f"""select {_HAS_FAILED}, {history_end(admin)}, p.type, {of_task("headers", "p")}, p.reason, p.error, p.attempts,
+               {{age:k.since}}, {{at:k.next_at}}
             from (select * from {{s}}.blocked_keys k where k.consumer = :consumer and k.state <> 'waiting'
-                  and k.state = 'retrying' and {selected} order by k.since limit :most) k
-            join {{s}}.parked p on {IS_FIRST_OF_KEY} order by k.since""",
+                  and k.state = 'retrying' and {selected} order by k.next_at <= {{now}}, k.since limit {most:d}) k
+            left join {{s}}.parked p on {IS_FIRST_OF_KEY} order by k.since""",
         consumer=consumer,
-        most=most,
         **params,
     )
-    return [RetryingMessage(cause_in(end), type, name_in(type, headers), *rest) for end, type, headers, *rest in result.rows]
+    messages = [
+        RetryingMessage(cause_in(end), type, name_in(type, headers), *rest)
+        for has_failed, end, type, headers, *rest in result.rows
+        if has_failed
+    ]
+    return messages, len(result.rows) >= most
 
 
 def make_due(admin: AdminSteps, consumer: int, selection: RetryingKeySelection, *, lease_s: float) -> Steps[int]:
