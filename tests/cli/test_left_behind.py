@@ -50,6 +50,7 @@ def test_a_job_that_is_renamed_without_an_alias_keeps_health_red(bothends, shelf
     assert f'bothends_parked_messages{{consumer="{old}"}} 1' in bothends("metrics")
     assert [row["consumer"] for row in bothends.json("keys", "list")] == [old]
     bothends("consumers", "forget", old, "--unhandled", "--yes")
+    assert "it counts as a new job" in bothends.err
     shelf.sql("update {s}.consumers set seen_at = {in:ahead_s}", ahead_s=3600.0)
     assert bothends("health") == "healthy\n"
 

@@ -259,6 +259,7 @@ def test_forget_counts_what_waits_in_the_queue(bothends, broker, project):
     bothends(*forget, status=2)
     assert "2 messages in its queues" in bothends.err
     assert bothends.json(*forget, "--unhandled")["queued"] == 2
+    assert "it misses the events that were published in between" in bothends.err
     assert broker.queues.state(*PLACE) is None
 
 
