@@ -7,11 +7,11 @@ from types import SimpleNamespace
 import pytest
 
 from bothends import Service
-from bothends.admin import queues, status
+from bothends.admin import status
 from bothends.admin.console import AdminSession
 from bothends.admin.health import findings
 from bothends.brokers import open_broker
-from bothends.brokers.contract import Outgoing, QueueState
+from bothends.brokers.contract import Outgoing
 from bothends.core.retention import TopicRetention
 from bothends.features.wiring import status_hooks
 from bothends.message import RecordPosition
@@ -45,10 +45,3 @@ def test_any_lag_is_reported_at_half_of_the_retention(shelf, tmp_path, monkeypat
             console.broker(service).set_position("inventory.stock", RecordPosition("orders.events", 0, 0))
             broker.trim("orders.events", partition=0, before=1)
             assert kinds_after(25) == ["position_lost"]
-
-
-def test_a_queue_that_tells_no_age_is_as_old_as_the_wait_that_has_paused_fetching():
-    consumer = {"key_ages_s": {"waiting": 500.0, "retrying": 900.0}, "waiting": 1_000, "parked_full": False}
-    states = [QueueState("q", True, 7), QueueState("q", True, None), QueueState("q", True, 0), QueueState("q", True, 7, 30.0)]
-    assert [queues.backlog_age_s(consumer, state) for state in states] == [500.0, 500.0, None, 30.0]
-    assert queues.backlog_age_s(consumer | {"waiting": 5}, states[0]) is None

@@ -24,7 +24,9 @@ from bothends.service.application import load
 from bothends.stores import open_store
 from bothends.testing.conformance.bench import ManualRelay
 from bothends.testing.conformance.members import publish
+from tests.admin.shelf import Shelf
 from tests.cli.conftest import SHOP
+from tests.cli.test_limits import wait
 from tests.waiting import HANG_S, until
 
 TOPIC = "orders.events"
@@ -319,3 +321,37 @@ def test_a_detached_copy_does_not_take_its_own_queue_for_a_replaced_one(bothends
         until(lambda: 2 in seen())
         assert "topic_lost" not in findings()
     assert broker.queues.state(*PLACE).waiting == 1
+
+
+@pytest.fixture
+def without_ages(bothends, broker, monkeypatch):
+    """A queue that does not report the age of its oldest message, which has waited for five of its eight hours."""
+    state = MemoryQueueServer.state
+    bothends("topics", "create")
+    monkeypatch.setattr(MemoryQueueServer, "state", lambda *given: state(*given)._replace(oldest_s=None, waiting=7))
+    broker.server.declare(PLACE, keep_s=8 * 3600)
+    send(broker, 1)
+    [message] = broker.server.stored(PLACE).messages.values()
+    message.at_ms -= 5 * 3_600_000
+
+
+def test_the_wait_in_a_queue_is_unknown_unless_a_worker_has_fetched_an_old_message(bothends, broker, without_ages, monkeypatch):
+    def wait_s():
+        return bothends.json("status")["consumers"][0]["oldest_wait_s"]
+
+    lasts = [True]
+    monkeypatch.setattr("bothends.engine.worker.fetch_limits.QueuePrefetchSizer.expects_more", lambda *_: lasts[0])
+    assert wait_s() is None
+    with working(broker):
+        assert until(wait_s) >= 5 * 3600
+        lasts[0] = False
+        until(lambda: wait_s() is None)
+
+
+@pytest.mark.parametrize(("keys", "is_old"), [(3, True), (2, False)])
+def test_a_queue_without_ages_is_as_old_as_the_wait_that_has_paused_fetching(bothends, without_ages, monkeypatch, keys, is_old):
+    monkeypatch.setattr("bothends.admin.queues.PAUSING_KEYS", 3)
+    store = open_store("sqlite:///shop.db")
+    with closing(store.connect()) as connection:
+        wait(Shelf(store, connection), *"abc"[:keys], age_s=5 * 3600)
+    assert ("backlog_old" in findings()) is is_old

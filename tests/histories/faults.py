@@ -4,6 +4,7 @@ KINDS = {
     "doubled": "an effect has happened more than once",
     "hidden": "an effect is missing, and is neither a dead letter, nor named as missing, nor given up",
     "green": "`health` is green although an effect is missing",
+    "unexplained": "committed work stays unfinished without a finding, a warning or a reason to wait",
     "falsely_verified": "an event from before *verified until* has no effect, and is not counted",
     "falsely_lost": "an event is named as lost although it has its effect",
     "false_lag": "`status` shows a lag of more records than were ever published",

@@ -80,6 +80,7 @@ class History:
             with self._judged():
                 if world.ground.has_leaps:
                     oracle.check_lag(world)
+                oracle.check_unfinished_is_explained(world)
                 look = repairs.repair(world)
                 if (wait_s := max(event.due_s for event in world.ledger.events.values()) - time.time()) > -MINUTE_S:
                     world.clock.forward(max(0, round(wait_s)))

@@ -2,10 +2,12 @@
 
 import json
 import logging
+import math
 import time
 from datetime import UTC, datetime
 
 from bothends import Limit, SagaContext
+from bothends.admin import symptoms
 from bothends.base.timers import RelativeOrAbsoluteTime
 from bothends.cli import dead
 from bothends.service import Consumer
@@ -13,7 +15,7 @@ from bothends.service.sagas import machine
 from bothends.stores.common.wait_queues import WaitQueueSteps
 from bothends.stores.limits.counter_rows import RateLimitSteps
 from bothends.stores.timers.timer_rows import TimerSteps
-from tests.histories import application, commands
+from tests.histories import application, commands, repairs
 from tests.histories.forking import in_fork
 from tests.histories.history import begun
 from tests.histories.steps import STEPS
@@ -58,6 +60,13 @@ def the_inbox_forgets(world):
 
 def health_is_always_green(world):
     _falsify("health", lambda health: health.update(ok=True, findings=[]))
+
+
+def failing_is_not_reported(world):
+    symptoms.ONE_S = symptoms.MANY_S = math.inf
+    repairs.repair(world)  # The finding about the loss would explain any delay of its consumer.
+    STEPS["retried_events"].take(world)
+    world.settle()
 
 
 def a_loss_is_not_named(world):
@@ -154,6 +163,7 @@ MISTAKES = {
     none: None,
     the_inbox_forgets: "doubled",
     health_is_always_green: "green",
+    failing_is_not_reported: "unexplained",
     a_loss_is_not_named: "hidden",
     a_loss_is_called_verified: "falsely_verified",
     a_handled_event_is_called_lost: "falsely_lost",
@@ -175,6 +185,7 @@ MISTAKES = {
     a_discard_names_no_call: "silent_doubt",
 }
 _SHOWN_BY = {
+    failing_is_not_reported: "an_hour",
     a_limit_forgets_its_slots: "lift_limit",
     all_keys_share_one_limit: "lift_limit",
     a_line_stands_still: "lift_limit",

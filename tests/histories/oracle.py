@@ -13,6 +13,8 @@ from tests.histories.faults import Fault
 from tests.histories.ledger import effects_of
 
 _SHOWN = 4
+_UNFINISHED_S = 20 * MINUTE_S
+"""A single message is reported as failing after 15 minutes."""
 _WITH_KEYS = {
     "shop": {"outbox": "key", "delayed": "key", "held": "key", "timers": "key"},
     "stock": {"parked": "record_key", "dead_letters": "record_key", "blocked_keys": "key", "sagas": "key"},
@@ -53,6 +55,48 @@ def check_erased(world, key):
                 rows = store.admin.sql(f"select 1 from {{s}}.{table} where {column} = :key", key=key.encode())
                 if connection.execute(rows).rows:
                     raise Fault("not_erased", f"{table} of {service}")
+
+
+def check_unfinished_is_explained(world):
+    """Holds before an operator has mended or started anything. A finding about another consumer explains nothing."""
+    if _find_unexplained(world):
+        world.settle(world.ground.compare_s)  # The clock may have leapt, or a process have stopped, a moment ago.
+        _refuse("unexplained", _find_unexplained(world))
+
+
+def _find_unexplained(world):
+    """Events that the broker has lost are not unfinished; ``Look`` judges those."""
+    ledger, there = world.ledger, world.effects()
+    old = [event for event in ledger.events.values() if event.due_s < time.time() - _UNFINISHED_S and not event.is_lost]
+    unfinished = [
+        (event, consumer, effect)
+        for event in old
+        for consumer in world.release.consumers
+        for effect in effects_of([event], consumer.handlers)
+        if effect not in there and effect not in ledger.given_up
+    ]
+    if not unfinished:
+        return []
+    committed = {label for (label,) in world.sql("shop", "select label from orders")}
+    health = world.read("health")
+    places = {problem["where"] for problem in (*health["findings"], *health["warnings"])}
+    waiting = {
+        (key["consumer"], key["topic"], key["key"]) for key in world.read("keys", "list", "--limit", "10000") if _may_wait(key)
+    }
+    return [
+        effect
+        for event, consumer, effect in unfinished
+        if event.label in committed
+        and not any(
+            name in places or (name, event.topic, event.key) in waiting for name in (consumer.full_name, consumer.group)
+        )
+        and not (event.published_s is None and "outbox shop" in places)
+    ]
+
+
+def _may_wait(key):
+    """A key waits for a limit or an outage, or has begun to fail only lately."""
+    return key["state"] == "waiting" or key["age_s"] < _UNFINISHED_S
 
 
 class Look:

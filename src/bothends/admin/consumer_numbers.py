@@ -3,13 +3,13 @@
 import math
 from collections.abc import Collection, Sequence
 
-from bothends.admin import causes, troubles
+from bothends.admin import causes, symptoms, troubles, waits
 from bothends.admin.status_types import ConsumerNumbers, ExclusiveRun, LoopStatus, LostTopic
 from bothends.core.display import at_least, capped_names, rounded
 from bothends.service import Consumer
 from bothends.stores.consumers import WORKER_GONE_S, applications, recorded, seen
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations import audit_log, consumer_counts, start_markers
+from bothends.stores.operations import audit_log, consumer_counts, start_markers, symptom_rows
 from bothends.stores.operations.audit_log import last_pause
 from bothends.stores.operations.queries import SCAN_MAX
 from bothends.stores.outages import outage_rows
@@ -44,6 +44,9 @@ def _numbers_of(
     names = [row.name, *row.former]
     keys = yield from consumer_counts.blocked_keys(admin, row.id, SCAN_MAX)
     parked = yield from consumer_counts.parked(admin, row.id, SCAN_MAX)
+    waiting = yield from consumer_counts.count_waiting(admin, row.id)
+    _, due = (yield from consumer_counts.due(admin, row.id, 0.0)) if parked or waiting else (0, 0)
+    stored_waits = yield from waits.in_database(admin, row.id, waiting=waiting, due=due)
     dead = yield from causes.of_consumer(admin, row.id)
     hours = yield from consumer_counts.hours(admin, row.id)
     apps = yield from applications(admin, row.id)
@@ -65,7 +68,11 @@ def _numbers_of(
         "schema_keys": at_least(states.get("schema", 0), more_keys),
         "oldest_parked_age_s": rounded(max((age for _, _, age in keys), default=None)),
         "parked": parked,
-        "waiting": (yield from consumer_counts.count_waiting(admin, row.id)),
+        "waiting": waiting,
+        "due": due,
+        "failing": symptoms.failing_types((yield from symptom_rows.failed(admin, row.id))) if parked else [],
+        "waits": stored_waits,
+        "oldest_wait_s": waits.oldest_s(stored_waits),
         "parked_full": row.parked_full,
         "worker_alive": row.seen_age_s <= WORKER_GONE_S,
         "worker_seen_age_s": rounded(max(0.0, row.seen_age_s)),
@@ -126,6 +133,10 @@ def never_started(name: str, consumer: Consumer, reported: Sequence[StoredHealth
         "oldest_parked_age_s": None,
         "parked": 0,
         "waiting": 0,
+        "due": 0,
+        "failing": [],
+        "waits": [],
+        "oldest_wait_s": None,
         "parked_full": False,
         "worker_alive": False,
         "worker_seen_age_s": None,

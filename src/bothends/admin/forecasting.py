@@ -43,6 +43,11 @@ def totals(numbers: AppStatus) -> dict[str, int | None]:
     }
 
 
+def backlog(consumer: ConsumerStatus) -> int | None:
+    """Returns the number of a consumer's messages that are due, at the broker and in the database. None if it is unknown."""
+    return None if consumer["lag"] is None else consumer["lag"] + max(consumer["waiting"], consumer["due"])
+
+
 class StatusHistory:
     """The status figures of the last 15 minutes, by (figure, consumer). The consumer is "" for a total. Not thread-safe."""
 
@@ -56,6 +61,8 @@ class StatusHistory:
         for consumer in numbers["consumers"]:
             values["lag", consumer["consumer"]] = consumer["lag"]
             values["parked", consumer["consumer"]] = consumer["parked"]
+            values["backlog", consumer["consumer"]] = backlog(consumer)
+            values["wait", consumer["consumer"]] = None if (wait_s := consumer["oldest_wait_s"]) is None else round(wait_s)
         self._samples.append((now_s, values))
         while self._samples[0][0] < now_s - _KEPT_S:
             self._samples.popleft()
@@ -76,6 +83,15 @@ class StatusHistory:
             return None
         a, b, c, d = (recent[n * (len(recent) - 1) // 3][1] for n in range(4))
         return (d - a) / length_s if a < b < c < d or a > b > c > d else None
+
+    def is_falling(self, name: str, place: str, within_s: float) -> bool | None:
+        """Returns whether a figure is lower than ``within_s`` seconds ago, and had its lowest value in the last third of that
+        period. Unlike ``growth_per_s``, this notices a figure that falls in rare steps. Returns None without enough samples."""
+        recent = [point for point in self.curve(name, place) if point[0] <= within_s]
+        if len(recent) < 2 or recent[0][0] - recent[-1][0] < min(within_s / 2, 3 * _TREND_MIN_S):
+            return None
+        values = [value for _, value in recent]
+        return values[-1] < values[0] and min(values[2 * len(values) // 3 :]) == min(values)
 
 
 def forecasts(console: AdminSession, numbers: AppStatus, history: StatusHistory) -> list[TimeToLimitForecast]:

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Literal
 
+from bothends.admin import symptoms
 from bothends.admin.hooks import StatusHooks
 from bothends.admin.status_types import AppStatus, ConsumerNumbers, ConsumerStatus, OutboxNumbers
 from bothends.core import consequences
@@ -263,6 +264,7 @@ def of_consumer(status: ConsumerStatus, problems: Sequence[HealthProblem] = ()) 
         *([] if "job" in status else _no_worker(name, status)),
         *_position_lost(name, status),
         *_shared(name, status),
+        *symptoms.failing(status),
         *dead_letters(name, status),
         *_blocked(name, status),
         *problems,
@@ -279,10 +281,11 @@ def of_consumer(status: ConsumerStatus, problems: Sequence[HealthProblem] = ()) 
 
 
 def _no_worker(name: str, status: ConsumerStatus) -> list[HealthProblem]:
-    """Finds messages that wait, or may wait, while no worker is alive."""
+    """Finds messages that are due, or may be, while no worker is alive. An autoscaler may start a worker only for a later
+    retry, unless the consumer is no longer declared."""
     results = []
-    parked = 0 if status["held_keys"] == status["parked_keys"] else status["parked"]
-    waiting = (status["lag"] or 0) + status.get("waiting", 0) + parked
+    abandoned = 0 if status.get("declared", True) or status["held_keys"] == status["parked_keys"] else status["parked"]
+    waiting = (status["lag"] or 0) + max(status["waiting"] + abandoned, status["due"])
     if waiting and not status["worker_alive"]:
         waits = amount(waiting, "message waits", "messages wait")
         seen_age_s = status["worker_seen_age_s"]

@@ -3,13 +3,13 @@ wait in a priority topic (band) that no worker reads, for example after a rollba
 
 import math
 import time
-from collections.abc import Callable, Iterator, Sequence
-from functools import partial
+from collections.abc import Iterator, Sequence
 
-from bothends.admin import queues, troubles
+from bothends.admin import queues, troubles, waits
 from bothends.admin.console import AdminDatabase
 from bothends.admin.health import unreachable
 from bothends.admin.status_types import ConsumerStatus
+from bothends.base.codecs.requests import deadline_after_s
 from bothends.base.events import queue_of
 from bothends.brokers.contract import Broker, Lag, queues_for
 from bothends.core import consequences
@@ -19,14 +19,17 @@ from bothends.engine.repairs.audit import consumer_row
 from bothends.engine.repairs.topic_records import has_unread
 from bothends.errors import BothendsError, PositionLost, PublishError
 from bothends.service import Consumer
-from bothends.stores.consumers import SEEN_MAX, STALLED_S, band_readers_are_gone
+from bothends.stores import fetched_ages
+from bothends.stores.consumers import SEEN_MAX, STALLED_S, band_readers_are_gone, by_name, recorded
 from bothends.stores.contract import AdminSteps
+from bothends.stores.fetched_ages import OLD_S, MessageAge
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import HealthProblem, backlog_old
 
 _LOOKED_MAX = 3
-_YOUNG_S = 10.0
-"""The broker is asked for a topic's retention only if its next record has waited longer than this many seconds."""
+_ARRIVALS_S, _ARRIVALS_MIN = 15.0, 3
+"""The rate of arrivals is measured on the newest records of a partition: as many as the consumer handles in so many seconds,
+and at least so many."""
 
 
 def add_from_broker(
@@ -36,6 +39,12 @@ def add_from_broker(
     whatever the broker cannot report."""
     add = _add_lag if broker.features.positions else _add_backlog
     add(consumer, broker, unknown, STALLED_S + (declared.timeout_s if declared is not None else 0))
+    if (
+        consumer["worker_alive"]
+        and consumer["lag"] != 0
+        and (not broker.features.positions or any(map(queue_of, consumer["topics"])))
+    ):
+        _add_fetched_age(consumer, database, unknown)
     if declared is None:
         _advise_forgetting(consumer)
     elif declared.bands:
@@ -52,6 +61,17 @@ def _advise_forgetting(consumer: ConsumerStatus) -> None:
                 f"forget {consumer['consumer']}`; otherwise check its topics in the application that declares it. "
                 f"{consequences.FORGET}"
             )
+
+
+def _add_fetched_age(consumer: ConsumerStatus, database: AdminDatabase, unknown: list[HealthProblem]) -> None:
+    """Adds the age that the consumer's workers have measured when they fetched from a queue."""
+    admin = database.store.admin
+    try:
+        row = by_name(database.ask(recorded(admin.table)), consumer["consumer"])
+        if row is not None and (age := database.ask(fetched_ages.read(admin, row.id))) is not None:
+            waits.add_at_broker(consumer, [age], is_known=True)
+    except BothendsError as error:
+        unknown.append(unreachable(consumer["consumer"], f"the age of the consumer's backlog is unknown: {error}"))
 
 
 def _add_bands(
@@ -95,43 +115,70 @@ def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthProbl
     # How many workers can share the lag: a partition has one reader, a queue any number.
     consumer["lag_shares"] = sum(min(1, lag) if queue_of(topic) is None else lag for topic, lag in lags)
     try:
+        ages = _read_ages(broker, partitions)
+        oldest_s = max((age.age_s for age in ages), default=0.0)
         has_ages = not any(map(queue_of, consumer["topics"]))
-        _add_drain_time_and_stall(consumer, patience_s, partial(_waited_s, broker, partitions), has_ages=has_ages)
-        consumer["troubles"] += map(troubles.as_json, _expiring_topics(broker, partitions))
+        waits.add_at_broker(consumer, ages, is_known=not consumer["lag"] or bool(ages))
+        _add_stall(consumer, patience_s, oldest_s, has_ages=has_ages)
+        consumer["troubles"] += map(troubles.as_json, _expiring_topics(broker, ages))
+        _add_drain_time(consumer, _arrivals_per_s(broker, partitions, _rate_of(consumer)) if oldest_s > OLD_S else 0.0)
     except (PublishError, PositionLost) as error:
         unknown.append(unreachable(name, f"the consumer's next record cannot be read: {error}"))
 
 
-def _expiring_topics(broker: Broker, partitions: Sequence[Lag]) -> Iterator[HealthProblem]:
-    """Finds the topics whose next unread record has used half of its retention. Raises PublishError and PositionLost."""
-    for topic in sorted({partition.topic for partition in partitions if partition.unread}):
-        if (age_s := _waited_s(broker, [partition for partition in partitions if partition.topic == topic])) > _YOUNG_S:
-            window = broker.window(topic)
-            if trouble := backlog_old(f"topic {topic}", age_s, window.keep_s or window.segment_s or None):
-                yield trouble
+def _expiring_topics(broker: Broker, ages: Sequence[MessageAge]) -> Iterator[HealthProblem]:
+    """Finds the topics whose next unread record has used half of its retention. Raises PublishError."""
+    for topic in sorted({age.topic for age in ages if age.age_s > OLD_S}):
+        age_s = max(age.age_s for age in ages if age.topic == topic)
+        window = broker.window(topic)
+        if trouble := backlog_old(f"topic {topic}", age_s, window.keep_s or window.segment_s or None):
+            yield trouble
 
 
 def _add_backlog(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthProblem], patience_s: float) -> None:
     try:
-        oldest_s = queues.backlog(consumer, broker)
+        ages_s = queues.backlog(consumer, broker)
     except BothendsError as error:
         unknown.append(unreachable(consumer["consumer"], f"the lag is unknown: {error}"))
         return
     if consumer["lag"] is not None or consumer.get("uncounted"):
-        _add_drain_time_and_stall(consumer, patience_s, lambda: oldest_s, has_ages=consumer["lag"] == 0)
+        ages = [MessageAge(topic, age_s, None) for topic, age_s in ages_s.items() if age_s is not None]
+        waits.add_at_broker(consumer, ages, is_known=len(ages) == len(ages_s))
+        _add_stall(consumer, patience_s, max((age.age_s for age in ages), default=0.0), has_ages=consumer["lag"] == 0)
+        _add_drain_time(consumer, 0.0)  # A queue does not show its newest messages.
 
 
-def _add_drain_time_and_stall(
-    consumer: ConsumerStatus, patience_s: float, oldest_s: Callable[[], float], *, has_ages: bool
-) -> None:
-    """Adds the estimated time to drain the backlog. Marks the consumer as stalled if its workers have handled nothing for
-    ``patience_s``, measured from the first of a series of restarts. If ``has_ages`` is false, messages may be waiting that
-    ``oldest_s`` does not cover."""
-    # Without a live worker, the recent rate does not predict when the backlog will be done.
-    rate = consumer["processed_per_s"] if consumer["worker_alive"] else 0.0
+def _rate_of(consumer: ConsumerStatus) -> float:
+    """Returns the messages per second that the consumer handles. Without a live worker, the recent rate predicts nothing."""
+    return consumer["processed_per_s"] if consumer["worker_alive"] else 0.0
+
+
+def _add_drain_time(consumer: ConsumerStatus, arrivals_per_s: float) -> None:
     if consumer["lag"] is not None:
-        consumer["drain_s"] = drain_s(consumer["lag"], 0.0, rate)
-    if rate or consumer["paused"] or consumer["parked_full"] or consumer["waiting"]:
+        consumer["drain_s"] = drain_s(consumer["lag"], arrivals_per_s, _rate_of(consumer))
+
+
+def _arrivals_per_s(broker: Broker, partitions: Sequence[Lag], handled_per_s: float) -> float:
+    """Estimates how many records arrive per second, from the age of the newest ones in the partitions with the most lag. After
+    a burst, the estimate falls as these records age. Returns 0 if the backlog is too short to tell. Raises PublishError and
+    PositionLost."""
+    lag = sum(partition.unread for partition in partitions)
+    if not handled_per_s or lag <= handled_per_s * _ARRIVALS_S:
+        return 0.0
+    expected = seconds = 0.0
+    for partition in _furthest_behind(partitions):
+        share = partition.unread / lag
+        count = max(_ARRIVALS_MIN, math.ceil(handled_per_s * _ARRIVALS_S * share))
+        if count <= partition.unread and (age := _read_age(broker, partition, partition.back(partition.high, count))):
+            expected += count / share
+            seconds += age.age_s
+    return expected / max(seconds, 0.001)
+
+
+def _add_stall(consumer: ConsumerStatus, patience_s: float, oldest_s: float, *, has_ages: bool) -> None:
+    """Marks the consumer as stalled if its workers have handled nothing for ``patience_s``, measured from the first of a series
+    of restarts. If ``has_ages`` is false, messages may be waiting that ``oldest_s`` does not cover."""
+    if _rate_of(consumer) or consumer["paused"] or consumer["parked_full"] or consumer["waiting"]:
         return
     starts = troubles.series(consumer["start_ages_s"], patience_s)
     progress_s = math.inf if consumer["progress_age_s"] is None else consumer["progress_age_s"]
@@ -143,7 +190,7 @@ def _add_drain_time_and_stall(
     if restarts and not has_ages:
         waited_s = math.inf
     else:
-        waited_s = oldest_s() if consumer["worker_alive"] else 0.0
+        waited_s = oldest_s if consumer["worker_alive"] else 0.0
     if waited_s > patience_s:
         consumer["stalled_s"] = rounded(min(waited_s, starts[-1] if restarts else still_s))
         consumer["stalled_starts"] = len(starts) if restarts else None
@@ -168,20 +215,29 @@ def _describe_missing_partitions(broker: Broker, topic: str, partitions: Sequenc
     )
 
 
-def _waited_s(broker: Broker, partitions: Sequence[Lag]) -> float:
-    """Returns the age of the oldest unread record in the partitions with the most lag. The lag alone does not show a delay: it
-    may be a record that has just arrived, or the marker of a Kafka transaction."""
-    behind = sorted(
-        (-partition.unread, partition.topic, partition.partition, max(partition.position, partition.low))
-        for partition in partitions
-        if partition.unread and queue_of(partition.topic) is None
-    )
-    records = [
-        record
-        for _, topic, partition, offset in behind[:_LOOKED_MAX]
-        for record in broker.read(topic, partition=partition, offset=offset, max_records=1)
+def _read_ages(broker: Broker, partitions: Sequence[Lag]) -> list[MessageAge]:
+    """Returns the age of the next unread record in each topic's partitions with the most lag. The lag alone does not show a
+    delay: it may be a record that has just arrived, or the marker of a Kafka transaction."""
+    return [
+        age
+        for topic in sorted({partition.topic for partition in partitions})
+        for partition in _furthest_behind([partition for partition in partitions if partition.topic == topic])
+        if (age := _read_age(broker, partition, max(partition.position, partition.low))) is not None
     ]
-    return max((time.time() - record.timestamp_ms / 1000 for record in records if record.timestamp_ms > 0), default=0.0)
+
+
+def _furthest_behind(partitions: Sequence[Lag]) -> list[Lag]:
+    """Returns the few partitions with the most unread records, except for queues, which cannot be read ahead."""
+    behind = [partition for partition in partitions if partition.unread and queue_of(partition.topic) is None]
+    return sorted(behind, key=lambda partition: (-partition.unread, partition.topic, partition.partition))[:_LOOKED_MAX]
+
+
+def _read_age(broker: Broker, partition: Lag, offset: int) -> MessageAge | None:
+    """Returns the age of the first record from ``offset`` on, or None if there is none, or it has no time."""
+    for record in broker.read(partition.topic, partition=partition.partition, offset=offset, max_records=1):
+        if (sent_s := record.timestamp_ms / 1000) > 0:
+            return MessageAge(partition.topic, max(0.0, time.time() - sent_s), deadline_after_s(record.headers, sent_s))
+    return None
 
 
 def abandoned(brokers: list[Broker], declared: set[str], unknown: list[HealthProblem]) -> dict[str, int]:

@@ -181,6 +181,9 @@ def _consumer_gauges(consumer: ConsumerStatus, counts: _ConsumerGaugeCounts, hoo
         "dead_letters_on_hold": consumer["dead_on_hold"],
         "dead_letter_oldest_age_seconds": consumer["oldest_dead_age_s"] or 0,
     }
+    plain["failing_messages"] = sum(entry["messages"] for entry in consumer["failing"])
+    if consumer["oldest_wait_s"] is not None:
+        plain["consumer_wait_seconds"] = consumer["oldest_wait_s"]
     if job is not None:
         plain["job_late_seconds"] = job["late_s"]
         # A job's schedule begins at its first start, so a job that has never been started needs a worker too.

@@ -111,7 +111,11 @@ SECTIONS: dict[str, tuple[ProblemKind, ...]] = {
         ),
     ),
     "Workers": (
-        ProblemKind("no_worker", "Messages are waiting or a job is declared, and no worker has been alive for 30 seconds."),
+        ProblemKind(
+            "no_worker",
+            "Messages or a job's run are due, or a job has never been started, and no worker has been alive for 30 seconds. A "
+            "retry or a run that is due later does not count, so you can scale the workers to zero.",
+        ),
         ProblemKind(
             "worker_stopped",
             "A worker has stopped with an error. The finding ends when a new worker has worked for 5 seconds, or the other "
@@ -146,6 +150,11 @@ SECTIONS: dict[str, tuple[ProblemKind, ...]] = {
         ProblemKind("band_unread", "Django tasks are waiting in a [priority band](tasks.md) that no worker reads."),
     ),
     "Consumers": (
+        ProblemKind(
+            "failing",
+            "Messages of one event type or task [keep failing](#failing-and-late) with an unexpected exception or a timeout: ten "
+            "messages, the oldest for a minute, or one message for 15 minutes. The finding quotes the commonest error.",
+        ),
         ProblemKind(
             "dead_letters",
             "The consumer has [dead letters](../how-to/repair.md), which are failed messages that are no longer retried. Dead "
@@ -357,9 +366,17 @@ SECTIONS: dict[str, tuple[ProblemKind, ...]] = {
             alert="never",
         ),
         ProblemKind(
+            "late",
+            "A due message [has waited too long](#failing-and-late): for three quarters of the time until its deadline, or for "
+            "longer than the consumer's `alert_late_s` while the backlog is not shrinking. The warning says where the message "
+            "waits. Without a deadline it needs repeated readings, so only the dashboard and the alerts show it.",
+            level="warning",
+        ),
+        ProblemKind(
             "slow_drain",
             "An outbox's backlog or a consumer's lag is not shrinking, or would take longer than `alert_drain_s` (15 minutes "
-            "by default) to clear. A consumer that is paused or has no running worker is not reported. This warning needs "
+            "by default) to clear. Messages that wait for a limit count only while their number grows steadily. "
+            "A consumer that is paused or has no running worker is not reported. This warning needs "
             "repeated readings, so only the dashboard and the alerts show it.",
             level="warning",
             critical=False,

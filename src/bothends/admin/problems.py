@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from typing import Literal, NamedTuple
 
-from bothends.admin import health, slow_drain
+from bothends.admin import health, slow_drain, symptoms
 from bothends.admin.forecasting import StatusHistory
 from bothends.admin.hooks import StatusHooks
 from bothends.admin.problem_kinds import ProblemKind, kind_of, kind_of_warning
@@ -133,6 +133,7 @@ class ProblemWatch:
                 problem._replace(where=consumer["consumer"], owner=consumer["owner"], runbook=consumer["runbook"] or "")
                 for problem in (
                     *_of_dead_letters(consumer, settings),
+                    *symptoms.late(consumer, settings, self.history),
                     *slow_drain.of_consumer(consumer, settings, self.history),
                 )
             ]

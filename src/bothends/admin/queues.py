@@ -158,19 +158,21 @@ def resources(console: AdminSession, service: str | None, note: Callable[[str], 
     return required
 
 
-def backlog_age_s(consumer: ConsumerStatus, queue: QueueState) -> float | None:
+def _backlog_age_s(consumer: ConsumerStatus, queue: QueueState) -> float | None:
     """Returns the age of a queue's oldest message, or None if the broker does not report it; workers then report the age of
     what they fetch. If so many messages are parked that workers may have stopped fetching, returns the age of the longest wait
     instead."""
     may_have_paused = consumer["parked_full"] or consumer["waiting"] >= PAUSING_KEYS
     if queue.oldest_s is None and queue.waiting != 0 and may_have_paused:
-        return consumer["key_ages_s"].get("waiting")
+        return max((wait["age_s"] for wait in consumer["waits"] if wait["place"] in ("limit", "outage")), default=None)
     return queue.oldest_s
 
 
-def backlog(consumer: ConsumerStatus, broker: Broker) -> float:
+def backlog(consumer: ConsumerStatus, broker: Broker) -> dict[str, float | None]:
     """Adds ``lag`` and ``troubles`` to a consumer's numbers, or ``uncounted`` if the broker does not count. Returns the age of
-    the oldest message, or 0 if that is unknown. Raises PublishError if the broker does not answer."""
+    the oldest message of each topic that may have any, or None if the broker does not report it. Raises PublishError if the
+    broker does not answer."""
+    ages_s: dict[str, float | None] = {}
     states: list[QueueState] = []
     gaps: list[str] = []
     for topic in consumer["topics"]:
@@ -179,6 +181,7 @@ def backlog(consumer: ConsumerStatus, broker: Broker) -> float:
         state = queues.state(consumer["group"], topic)
         if state is not None:
             states.append(state)
+            ages_s |= {} if state.waiting == 0 else {topic: state.oldest_s}
             gaps += [f"{state.name}: {state.broken}"] if state.broken else []
         elif queue_of(topic) is not None:
             gaps += [f"queue {queue_of(topic)} is missing"] if consumer["worker_seen_age_s"] is not None else []
@@ -187,7 +190,7 @@ def backlog(consumer: ConsumerStatus, broker: Broker) -> float:
                 f"the consumer has no queue for {topic}, and will never receive the events that are published until the queue "
                 "exists"
             )
-    problems = [old for state in states if (old := backlog_old(state.name, backlog_age_s(consumer, state), state.keep_s))]
+    problems = [old for state in states if (old := backlog_old(state.name, _backlog_age_s(consumer, state), state.keep_s))]
     if gaps:
         problems.append(
             HealthProblem(
@@ -203,7 +206,7 @@ def backlog(consumer: ConsumerStatus, broker: Broker) -> float:
     else:
         consumer["lag"] = consumer["lag_shares"] = sum(state.waiting or 0 for state in states)
     consumer["troubles"] += map(troubles.as_json, problems)
-    return max((state.oldest_s or 0.0 for state in states), default=0.0)
+    return ages_s
 
 
 def risks(consumer: Consumer, group: Callable[[], str], broker: Broker, outage_s: float) -> Iterator[ConfigurationRisk]:

@@ -7,7 +7,7 @@ letters are exact.
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from bothends.admin import ignored_types, lag, mutes, running, troubles, warnings
+from bothends.admin import ignored_types, lag, mutes, running, troubles, waits, warnings
 from bothends.admin.console import AdminDatabase, AdminSession, WrongTables
 from bothends.admin.consumer_numbers import consumer_status, loops, never_started
 from bothends.admin.health import unreachable
@@ -190,9 +190,11 @@ class _AppStatusBuilder:
         declared = self._console.declared(consumer["consumer"]) if consumer["declared"] else None
         if declared is not None:
             consumer["runbook"] = declared.runbook
+            consumer["alert_late_s"] = declared.alert_late_s
             consumer["never_received_types"] = sorted(set(declared.handlers) - set(consumer["received_types"]))
         if not consumer["topics"]:
             consumer |= {"lag": 0, "lag_shares": 0, "drain_s": 0.0}
+            waits.add_at_broker(consumer, [], is_known=True)
         elif broker is not None:
             lag.add_from_broker(consumer, declared, database, broker, self._unknown)
         self._consumers.append(consumer)
@@ -262,6 +264,7 @@ def _with_declaration(
         "limits": [],
         "runbook": None,
         "never_received_types": [],
+        "alert_late_s": None,
     }
 
 

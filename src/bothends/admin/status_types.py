@@ -6,7 +6,7 @@ shows unchanged is declared beside its query, in ``stores/``.
 """
 
 # Annotations are not postponed here: TypedDict would not see NotRequired in a string.
-from typing import NotRequired, TypedDict, final
+from typing import Literal, NotRequired, TypedDict, final
 
 from bothends.stores.operations.audit_log import Pause
 from bothends.stores.operations.consumer_counts import HourCounts
@@ -140,11 +140,32 @@ class ExclusiveRun(TypedDict):
     age_s: float
 
 
+class FailingType(TypedDict):
+    """The messages of one event type or task that keep failing. `error` is the commonest error."""
+
+    name: str
+    messages: int
+    oldest_age_s: float
+    error: str
+    capped: list[str]
+
+
+class Wait(TypedDict):
+    """How long the next due message has waited in one place. `name` is the topic or the limit, and otherwise empty.
+    `deadline_s` is the age at which the message's deadline passes, if it has one."""
+
+    place: Literal["broker", "limit", "outage", "retry"]
+    name: str
+    age_s: float
+    deadline_s: float | None
+
+
 class ConsumerNumbers(DeadLetterCounts):
     """A consumer's figures from its database. `lag`, `drain_s`, `positions_lost` and `stalled_s` come from the broker.
 
     `waiting` counts the messages that wait without using a retry, for example for a limit. `parked` and the key counts do not
-    include them.
+    include them. `due` counts the stored messages that could run now. `oldest_wait_s` is the greatest age in `waits`, 0 if
+    nothing waits, and null if that is unknown.
     """
 
     consumer: str
@@ -158,6 +179,10 @@ class ConsumerNumbers(DeadLetterCounts):
     oldest_parked_age_s: float | None
     parked: int
     waiting: int
+    due: int
+    failing: list[FailingType]
+    waits: list[Wait]
+    oldest_wait_s: float | None
     parked_full: bool
     worker_alive: bool
     worker_seen_age_s: float | None
@@ -300,6 +325,7 @@ class ConsumerStatus(ConsumerNumbers, OptionalFields):
     limits: list[LimitWait]
     runbook: str | None
     never_received_types: list[str]
+    alert_late_s: float | None
 
 
 class LoopStatus(TypedDict):

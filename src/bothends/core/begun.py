@@ -11,14 +11,14 @@ from typing import Any
 from bothends.core.consuming import history_with
 
 _UNDONE = "a run was rolled back or interrupted"
-_NOT_SENT_END = '"not_sent": true}]'
+NOT_SENT_END = '"not_sent": true}]'
 """The last characters of a history that has the ``not_sent`` mark. A user's text cannot produce this ending, because JSON
 escapes its quotation marks."""
 
 
 def history_has_run(history: str) -> bool:
     """Returns whether a message's failure history (JSON) records a handler run that may have had an effect."""
-    return history != "[]" and not history.endswith(_NOT_SENT_END)
+    return history != "[]" and not history.endswith(NOT_SENT_END)
 
 
 def failed_runs(history: str) -> list[dict[str, Any]]:

@@ -24,9 +24,11 @@ message:
 import enum
 import hashlib
 import json
+import re
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from itertools import islice
 from typing import Any, Literal
 
@@ -47,6 +49,9 @@ SHARED_CONSUMER_REMEDY = (
 REASON_MAX = 100
 HISTORY_MAX = 10
 """How many failed runs a message's history keeps in full: the first run and the most recent ones."""
+HISTORY_START = 64
+"""How many characters at the start of a history include the time of its first entry."""
+_FIRST_AT = re.compile(r'\[\{"at": "([^"]*)"')
 _MEMBERS_MAX = 1_000
 """The most errors of an exception group, including nested groups, that are searched for the one that decides the outcome."""
 
@@ -244,6 +249,14 @@ def history_with(history: str, *, at: str, attempt: int, error: str, trace: str,
     if len(entries) > HISTORY_MAX:
         entries = entries[:1] + entries[-(HISTORY_MAX - 1) :]
     return json.dumps(entries, ensure_ascii=False)
+
+
+def first_failure_s(history: str) -> float | None:
+    """Returns the Unix time of the first entry of a failure history, or None. Needs only ``HISTORY_START`` characters."""
+    try:
+        return datetime.fromisoformat(found[1]).timestamp() if (found := _FIRST_AT.match(history)) else None
+    except ValueError:
+        return None
 
 
 def is_not_sent(error: BaseException) -> bool:

@@ -40,6 +40,7 @@ _OF_BACKENDS: dict[str, tuple[type, ...]] = _OF_TASKS | {
     "concurrency": (int,),
     "owner": (str,),
     "runbook": (str,),
+    "alert_late_s": (int, float),
 }
 """The options with their types."""
 
@@ -84,7 +85,7 @@ class TaskBackendOptions:
         if not _KEEP_MIN <= self.results_keep <= _KEEP_MAX:
             raise ConfigError(f"{where}: results_keep must be between a minute and ten years, not {self.results_keep}")
         self.priorities: bool | None = given.get("priorities")
-        self.of_consumers = {name: given[name] for name in ("concurrency", "owner", "runbook") if name in given}
+        self.of_consumers = {name: given[name] for name in ("concurrency", "owner", "runbook", "alert_late_s") if name in given}
         """Arguments of ``Service.consumer``."""
         self._named: dict[str, Mapping[str, Any]] = given.get("tasks", {})
         for name, options in self._named.items():

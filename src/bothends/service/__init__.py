@@ -136,6 +136,7 @@ class Consumer:
     late: Literal["dead", "run"] = "dead"
     limits: tuple[Limit, ...] = ()
     """The limits that apply to all its handlers."""
+    alert_late_s: float | None = None
     on_dead_handlers: dict[str, Handler] = field(default_factory=dict)
     """The functions of ``on_dead``, by event type."""
     saga: SagaDefinition | None = None
@@ -455,6 +456,7 @@ class Service:
         late: Literal["dead", "run"] = "dead",
         limit: Limit | Sequence[Limit] | None = None,
         replayable: bool = False,
+        alert_late_s: float | None = None,
     ) -> Consumer:
         """Declares a consumer, which is a named subscription to one or more topics.
 
@@ -496,6 +498,8 @@ class Service:
             replayable: Pass True if the handlers only write to the database, so that ``bothends consumers reset --again`` may
                 run them again for old events. The consumer then cannot have ``effects=True`` or handle commands, and its
                 handlers cannot emit events, use timers, start tasks or register ``on_commit`` callbacks.
+            alert_late_s: The number of seconds for which a due message may wait before the alert ``late`` fires, unless the
+                backlog is shrinking. The default is the setting ``alert_drain_s``.
 
         Raises:
             ConfigError: If the name is invalid or already used, if ``start`` has no time zone, if a value is out of range, or
@@ -530,6 +534,7 @@ class Service:
             late=late,
             limits=limits_of(f"consumer {name}", limit),
             replayable=replayable,
+            alert_late_s=alert_late_s,
         )
         check_ranges(consumer)
         check_replayable(consumer)
@@ -685,11 +690,12 @@ class Service:
         start: Literal["earliest", "latest"] | datetime = "earliest",
         aliases: Sequence[str] = (),
         inbox_keep: timedelta | Literal["forever"] | None = None,
+        alert_late_s: float | None = None,
     ) -> Saga[E]:
         """Declares a saga, which is a process of several steps that are compensated if the process aborts.
 
         A saga is a consumer that stores one row for each instance. ``name``, ``owner``, ``runbook``, ``retry``, ``start``,
-        ``aliases`` and ``inbox_keep`` work as in ``Service.consumer``.
+        ``aliases``, ``inbox_keep`` and ``alert_late_s`` work as in ``Service.consumer``.
 
         Args:
             state: The class of an instance's state: a dataclass, Struct or pydantic model whose fields all have defaults.
@@ -717,7 +723,15 @@ class Service:
                 f"saga {name}: {definition.replies} is already used for other replies; give this saga its own topic"
             )
         consumer = self.consumer(
-            name, owner=owner, runbook=runbook, retry=retry, start=start, aliases=aliases, inbox_keep=inbox_keep, concurrency=1
+            name,
+            owner=owner,
+            runbook=runbook,
+            retry=retry,
+            start=start,
+            aliases=aliases,
+            inbox_keep=inbox_keep,
+            concurrency=1,
+            alert_late_s=alert_late_s,
         )  # pure handlers never wait, so more threads would only make batches smaller
         consumer.saga = definition
         consumer.own_topic = definition.replies

@@ -21,6 +21,7 @@ class ValidatedConsumerProtocol(Protocol):
     declared_topics: tuple[str, ...] | None
     start: Literal["earliest", "latest"] | datetime
     timeout_s: float
+    alert_late_s: float | None
     format: ForeignJson | None
     concurrency: int | None
     batch_max: int
@@ -136,6 +137,8 @@ def check_ranges(consumer: ValidatedConsumerProtocol) -> None:
         raise ConfigError(f"consumer {name}: dead_letter_topic={topic!r} is not a valid topic name")
     if consumer.late not in ("dead", "run"):
         raise ConfigError(f"consumer {name}: late={consumer.late!r} is unknown; write 'dead' or 'run'")
+    if (late_s := consumer.alert_late_s) is not None and not (isinstance(late_s, int | float) and 1 <= late_s <= 2_592_000):
+        raise ConfigError(f"consumer {name}: alert_late_s={late_s!r} is not valid; write seconds, from 1 to 2592000 (30 days)")
     if isinstance(start, datetime) and start.tzinfo is None:
         raise ConfigError(f"consumer {name}: start={start!r} has no time zone")
     if not 1 <= consumer.batch_max <= 10_000 or not 0 < consumer.timeout_s <= 86_400 or (threads is not None and threads < 1):

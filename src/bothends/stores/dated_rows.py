@@ -28,6 +28,7 @@ _REPORTS = {
     meta.WARNING: _array_starting_with(str, str, str, str),
     meta.MUTE: _array_starting_with(str, str, meta.Seconds, str, str),
     meta.HANDLES: _array_starting_with(list[str], bool, float),
+    meta.FETCHED: _array_starting_with(str, float, float | None),
     meta.RECEIPT: _array_starting_with(tuple[str, str, int, str, int], bool),
 }
 _FIELDS = _REPORTS | {

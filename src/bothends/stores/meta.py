@@ -78,6 +78,8 @@ REPLAY: Final = "replay:"
 HANDLES: Final = "handles:"
 """A timestamped row for each worker: the event types that it handles, whether it has stopped, and since when there have
 been workers with these types."""
+FETCHED: Final = "fetched:"
+"""The timestamped row says how long the message that a worker has fetched last had waited in its queue."""
 Seen = Literal["application", "worker", "handler", "received", "ignored", "stall", "start", "address", "bands", "added"]
 """What workers report of a consumer: their application, their name, their handlers, the types of events with and without a
 handler, errors that stop them from going on, their starts, the address at which they reach the database, their name again
@@ -108,6 +110,11 @@ def handles_row(consumer: int, worker: str) -> str:
     return f"{HANDLES}{consumer}:{worker}"
 
 
+def fetched_row(consumer: int) -> str:
+    """Returns the name of the ``meta`` row with the age of the messages that the consumer's workers fetch."""
+    return f"{FETCHED}{consumer}:age"
+
+
 def seen_prefix(kind: Seen) -> str:
     """Returns the prefix of the ``meta`` rows in which workers report names of this kind. ``CONSUMER:NAME`` follows it."""
     return f"{kind}:"
@@ -124,6 +131,7 @@ def consumer_patterns(consumer: int) -> list[str]:
         carried_over_row(consumer),
         replay_row(consumer),
         handles_row(consumer, "%"),
+        fetched_row(consumer),
         *(topic_row(prefix, consumer, "%") for prefix in (READS, ANSWERS, RECOVERED)),
         *(seen_row(kind, consumer, "%") for kind in get_args(Seen)),
     ]

@@ -102,7 +102,13 @@ OF_DATABASES = {
     "consumer_paused": MetricDefinition("gauge", "consumer", "1 if an operator has paused the consumer."),
     "consumer_lag": MetricDefinition("gauge", "consumer", "Messages at the broker that the consumer has not yet finished."),
     "consumer_drain_seconds": MetricDefinition(
-        "gauge", "consumer", "Time to handle the lag at the current rate; +Inf for never."
+        "gauge", "consumer", "Time to handle the lag at the current rates of handling and arrival; +Inf for never."
+    ),
+    "consumer_wait_seconds": MetricDefinition(
+        "gauge", "consumer", "The longest wait of a due message: at the broker, for a limit or an outage, or for its retry."
+    ),
+    "failing_messages": MetricDefinition(
+        "gauge", "consumer", "Messages that the finding `failing` reports, up to 1,000. 0 without that finding."
     ),
     "consumer_work": MetricDefinition(
         "gauge", "consumer", "For autoscalers: messages that are waiting, running, or due within two minutes. 0 while paused."

@@ -8,6 +8,7 @@ from bothends.engine.handling.transactions.wait_queue_waker import WAIT_QUEUES_M
 from bothends.stores import open_store, schema
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.limits.counter_rows import read_slots
+from bothends.stores.operations import symptom_rows
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import run
 from tests.stores.plans import filling, meter
@@ -68,6 +69,30 @@ def test_no_statement_about_lines_reads_more_from_full_tables(store):
         assert reads
         costly = [one for one in reads if one.blocks > BLOCKS_MAX or one.rows > ROWS_MAX or one.steps > STEPS_MAX]
         assert not costly, f"{statistics=}\n" + "\n".join(map(str, costly))
+
+
+def test_the_symptoms_are_read_from_a_bounded_number_of_rows(store):
+    """A second consumer has one long wait queue, and as many retries that are overdue."""
+    key, message = filling.ROWS["blocked_keys"][0], filling.ROWS["parked"][0]
+    with closing(store.connect()) as connection:
+        for table, columns in (
+            ("blocked_keys", WAITING | {"line": "'long'"}),
+            ("parked", message | {"reason": "'waiting'"}),
+            ("blocked_keys", key | {"topic": "'other'", "next_at": "{ago:day_s}"}),
+            ("parked", message | {"topic": "'other'", "reason": "'handler_error'", "attempts": "1"}),
+        ):
+            filling.add_rows(store, connection, table, columns, ROWS, full=2)
+    for statistics in (False, True):
+        with pytest.MonkeyPatch.context() as monkeypatch:
+            reads = meter.record(monkeypatch)
+            with closing(store.connect()) as connection:
+                connection.execute(store.admin.change("analyze")) if statistics else None
+                reads.clear()
+                assert len(run(symptom_rows.wait_queue_heads(store.admin, 2), connection)) == 1
+                assert len(run(symptom_rows.failed(store.admin, 2), connection)) == symptom_rows.FAILED_MAX
+                run(symptom_rows.overdue_s(store.admin, 2), connection)
+        costly = [one for one in reads if one.blocks > BLOCKS_MAX or one.rows > ROWS_MAX or one.steps > 5 * STEPS_MAX]
+        assert (len(reads), costly) == (3, []), f"{statistics=}\n" + "\n".join(map(str, costly))
 
 
 @pytest.mark.parametrize("store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)

@@ -1,6 +1,8 @@
 """Names the headers of requests and replies, and defines how a reply is stored."""
 
 import re
+from collections.abc import Iterable
+from datetime import datetime
 from typing import NamedTuple
 
 import msgspec
@@ -54,6 +56,20 @@ class EncodedReply(NamedTuple):
     version: int
     body: bytes
     content_type: str | None = None
+
+
+def deadline_after_s(headers: Iterable[tuple[str, bytes]], since_s: float) -> float | None:
+    """Returns the seconds from the Unix time ``since_s`` to the deadline of a request or a saga's step, or None if the message
+    has no valid deadline."""
+    for name, value in headers:
+        if name in (DEADLINE, WITHDRAW_AFTER):
+            try:
+                deadline = datetime.fromisoformat(value.decode())
+            except ValueError:
+                continue
+            if deadline.tzinfo is not None:
+                return max(0.0, deadline.timestamp() - since_s)
+    return None
 
 
 def failure(reason: str, error: str) -> EncodedReply:

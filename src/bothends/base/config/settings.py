@@ -354,7 +354,7 @@ class Settings:
     alert_drain_s: float = _seconds(
         900.0,
         "The longest acceptable time for clearing a backlog of events. An alert fires if a backlog would take longer to clear "
-        "at the current rate, or is not shrinking.",
+        "at the current rate, or is not shrinking. This is also the default of each consumer's `alert_late_s`.",
         low=1,
         high=604_800,
     )

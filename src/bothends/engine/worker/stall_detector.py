@@ -5,12 +5,13 @@ import math
 import time
 import uuid
 
+from bothends.base.codecs.requests import deadline_after_s
 from bothends.base.config.urls import mask
 from bothends.brokers.contract import DatabaseId, QueueState
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.errors import StoreUnavailable
 from bothends.message import Record
-from bothends.stores import Store, troubles, warnings
+from bothends.stores import Store, fetched_ages, troubles, warnings
 from bothends.stores.consumers import STALLED_S, clear_starts, seen
 from bothends.stores.faults import DatabaseErrorKind, fault_of, is_refusal
 from bothends.stores.steps import Steps
@@ -71,6 +72,9 @@ class StallDetector:
         """Whether the worker reads from queues. Set by the poll thread before it reports any progress."""
         self._old_backlog_trouble: HealthProblem | None = None
         """The problem to report while a queue's backlog is too old. Set and cleared by the poll thread."""
+        self._fetched_age: fetched_ages.MessageAge | None = None
+        """The age of the message that was fetched last from a queue, if it was old. Set and cleared by the poll thread."""
+        self._age_stored_at: float | None = None
         self._has_used_bands = False
         self._bands_noted_at = -math.inf
         self._duty_failure: tuple[float, float, Exception] | None = None
@@ -82,10 +86,15 @@ class StallDetector:
         self._first_progress_at = min(self._first_progress_at, self._progress_at)
 
     def note_queue_message_age(self, record: Record, queue: QueueState) -> None:
-        """Checks the age of a fetched message against its queue's retention. Most brokers report the age of the oldest message
-        only to their monitoring service. The poll thread calls this."""
+        """Notes the age of a fetched message, and checks it against its queue's retention. Most brokers report the age of the
+        oldest message only to their monitoring service. The poll thread calls this."""
         age_s = time.time() - record.timestamp_ms / 1000 if record.timestamp_ms > 0 else None
         self._old_backlog_trouble = troubles.backlog_old(queue.name, age_s, queue.keep_s)
+        if age_s is None or age_s <= fetched_ages.OLD_S:
+            self._fetched_age = None
+        else:
+            deadline_s = deadline_after_s(record.headers, record.timestamp_ms / 1000)
+            self._fetched_age = fetched_ages.MessageAge(record.origin.topic, age_s, deadline_s)
 
     def note_priority_message(self) -> None:
         """Notes that a record has come from the high or the low band. The poll thread calls it."""
@@ -93,7 +102,7 @@ class StallDetector:
 
     def note_idle(self) -> None:
         """Notes that there was nothing to do. The poll thread calls it."""
-        self._old_backlog_trouble = None
+        self._old_backlog_trouble = self._fetched_age = None
         self.note_progress()
 
     def reset_stall_clock(self) -> None:
@@ -118,7 +127,8 @@ class StallDetector:
     def has_report(self) -> bool:
         """Returns whether ``store_current_trouble`` may have something to write."""
         owes_writes = self._stored_trouble is not None or self._has_used_bands or not self._stops_cleared
-        return owes_writes or self._find_current_trouble() is not None
+        has_age = self._fetched_age is not None or self._age_stored_at is not None
+        return owes_writes or has_age or self._find_current_trouble() is not None
 
     def store_current_trouble(self) -> Steps[None]:
         now = time.monotonic()
@@ -130,11 +140,21 @@ class StallDetector:
             self._stored_trouble = trouble
             yield from troubles.note(self._texts, self._shared.group, self._reporter, trouble)
             self._renew_at = now + _RENEW_S
+        yield from self._store_fetched_age(now)
         yield from self._warn_earlier_releases_of_bands()
 
     def clear_at_stop(self) -> Steps[None]:
         yield from self._clear_troubles(stops=self._first_progress_at < math.inf)
         yield from self._warn_earlier_releases_of_bands()
+
+    def _store_fetched_age(self, now: float) -> Steps[None]:
+        if (age := self._fetched_age) is None:
+            if self._age_stored_at is not None:
+                yield from fetched_ages.clear(self._texts, self._shared.config.number)
+                self._age_stored_at = None
+        elif self._age_stored_at is None or now >= self._age_stored_at + _RENEW_S:
+            self._age_stored_at = now
+            yield from fetched_ages.write(self._texts, self._shared.config.number, age)
 
     def _warn_earlier_releases_of_bands(self) -> Steps[None]:
         if self._has_used_bands and time.monotonic() >= self._bands_noted_at + _BANDS_RENEW_S:

@@ -24,7 +24,9 @@ class PeriodicJobStatusHooks(StatusHooks):
         """Finds a job that does not run at its planned times."""
         if (job := consumer.get("job")) is None:
             return []
-        if not consumer["worker_alive"]:
+        # Between two runs, the workers may be scaled to zero. A job's schedule begins at its first start.
+        is_due = consumer["due"] or (job["next_in_s"] == 0 and not job["open"]) or consumer["worker_seen_age_s"] is None
+        if is_due and not consumer["worker_alive"]:
             what = f"no worker runs this job, which is due at {job['next']}"
             fix = "start `bothends work`"
             return [HealthProblem("no_worker", what, fix, consumer["worker_seen_age_s"])]

@@ -1,0 +1,126 @@
+"""Finds the two symptoms that most faults of a consumer share, whatever their cause: its messages keep failing, or they are
+late. The other findings explain causes."""
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+
+from bothends.admin.forecasting import StatusHistory, backlog
+from bothends.admin.status_types import ConsumerNumbers, ConsumerStatus, FailingType, Wait
+from bothends.admin.waits import share_of_deadline
+from bothends.base.config.settings import Settings
+from bothends.core.command_texts import argument
+from bothends.core.display import amount, at_least, capped_names, rounded
+from bothends.stores.operations.symptom_rows import FAILED_MAX, FailedMessage
+from bothends.stores.troubles import HealthProblem
+
+MANY, MANY_S, ONE_S = 10, 60.0, 900.0
+"""Messages of one type are failing if ``MANY`` wait for a retry, the oldest since ``MANY_S`` seconds, or one since ``ONE_S``."""
+DEADLINE_SHARE = 0.75
+"""A message with a deadline is late once it has waited for this share of its time."""
+_LISTED_MAX = 10
+_ERROR_MAX = 200
+_TREND_S = (20.0, 450.0)
+"""The shortest and the longest period in which a backlog must fall."""
+
+
+def failing_types(failed: Sequence[FailedMessage]) -> list[FailingType]:
+    """Returns the event types and tasks that keep failing, those with the most messages first."""
+    by_name = defaultdict[str, list[FailedMessage]](list)
+    for message in failed:
+        by_name[message.name].append(message)
+    types = []
+    for name, messages in sorted(by_name.items(), key=lambda item: (-len(item[1]), item[0])):
+        oldest_s = max(message.age_s for message in messages)
+        if oldest_s >= (MANY_S if len(messages) >= MANY else ONE_S):
+            entry: FailingType = {
+                "name": name,
+                "messages": at_least(len(messages), len(failed) >= FAILED_MAX),
+                "oldest_age_s": rounded(oldest_s),
+                "error": _commonest_error(messages),
+                "capped": [],
+            }
+            entry["capped"] = capped_names(entry)
+            types.append(entry)
+    return types[:_LISTED_MAX]
+
+
+def _commonest_error(messages: Sequence[FailedMessage]) -> str:
+    """Returns the commonest text of the commonest cause. The texts of one cause may all differ, for example by an id."""
+    [(cause, _)] = Counter(message.cause for message in messages).most_common(1)
+    [(error, _)] = Counter(message.error for message in messages if message.cause == cause).most_common(1)
+    return error
+
+
+def failing(consumer: ConsumerNumbers) -> list[HealthProblem]:
+    """Returns the finding that a consumer's messages keep failing, with the error of the type that has the most of them."""
+    if not (types := consumer["failing"]):
+        return []
+    worst, name = types[0], argument(consumer["consumer"])
+    others = f", as well as messages of {amount(len(types) - 1, 'other type')}" if types[1:] else ""
+    what = (
+        f"{amount(worst['messages'], 'message')} of {worst['name']} {'keeps' if worst['messages'] == 1 else 'keep'} failing"
+        f"{others}, for up to {_minutes(worst['oldest_age_s'])}: {worst['error'][:_ERROR_MAX]}"
+    )
+    fix = (
+        f"`bothends keys list --group fingerprint --consumer {name}` shows the errors; once the cause is fixed, "
+        f"`bothends keys retry --all --consumer {name}` retries the messages without waiting"
+    )
+    return [HealthProblem("failing", what, fix, max(entry["oldest_age_s"] for entry in types))]
+
+
+def late(consumer: ConsumerStatus, settings: Settings, history: StatusHistory) -> list[HealthProblem]:
+    """Returns the problem that a consumer's due messages wait for too long, with the place where they wait.
+
+    A backlog that falls is a bulk of work, and may be old. That does not excuse messages with a deadline, since a backlog also
+    falls when they expire. A consumer that is paused or has no worker has a finding of its own.
+    """
+    if consumer["paused"] or not consumer["worker_alive"] or not consumer["waits"]:
+        return []
+    urgent, longest = max(consumer["waits"], key=share_of_deadline), consumer["waits"][0]
+    if share_of_deadline(urgent) >= DEADLINE_SHARE:
+        wait, why = urgent, f"its deadline is {_minutes(urgent['deadline_s'] or 0.0)}"
+    elif longest["age_s"] > (consumer["alert_late_s"] or settings.alert_drain_s) and _stays(consumer, longest, history):
+        count = backlog(consumer)
+        wait, why = longest, f"the backlog {f'of {count} ' if count else ''}is not shrinking"
+    else:
+        return []
+    place, fix = describe_wait(consumer, wait)
+    return [HealthProblem("late", f"a message has waited {_minutes(wait['age_s'])} {place}, and {why}", fix, wait["age_s"])]
+
+
+def _stays(consumer: ConsumerStatus, wait: Wait, history: StatusHistory) -> bool:
+    """Returns whether the history shows that a backlog is not falling. Only the second half of the wait counts, because a bulk
+    of work takes time to arrive. If the broker does not count, the age stands for the backlog."""
+    if consumer["processed_per_s"] and not {"waiting", "due"}.isdisjoint(consumer["capped"]):
+        return False  # A count that has stopped at its limit shows no trend.
+    within_s = min(max(wait["age_s"] / 2, _TREND_S[0]), _TREND_S[1])
+    return history.is_falling("wait" if consumer["lag"] is None else "backlog", consumer["consumer"], within_s) is False
+
+
+def describe_wait(consumer: ConsumerStatus, wait: Wait) -> tuple[str, str]:
+    """Returns where a message waits, and what an operator can do about that."""
+    name = argument(consumer["consumer"])
+    if wait["place"] == "limit":
+        fix = (
+            "`bothends limits list` shows the limit and what waits for it; if the other system can take more calls, raise the "
+            f"limit with `bothends limits set {argument(wait['name'])}`"
+        )
+        return f"for the limit {wait['name']}", fix
+    if wait["place"] == "outage":
+        return "for an unavailable system", f"`bothends keys list --consumer {name}` shows the error; check that system"
+    if wait["place"] == "retry":
+        return "for a worker to retry it", advice_for_slow(consumer)
+    # Workers stop fetching while their wait queues are long, and then the broker is not the cause.
+    if stored := next((other for other in consumer["waits"] if other["place"] in ("limit", "outage")), None):
+        place, fix = describe_wait(consumer, stored)
+        return f"in {wait['name']}, behind messages that wait {place}", fix
+    return f"in {wait['name']}", advice_for_slow(consumer)
+
+
+def advice_for_slow(consumer: ConsumerStatus) -> str:
+    running = f"bothends running --consumer {argument(consumer['consumer'])}"
+    return f"start more workers, or find out why the handlers are slow: `{running}` shows their calls"
+
+
+def _minutes(seconds: float) -> str:
+    return f"{seconds:.0f} s" if seconds < 180 else f"{seconds / 60:.0f} min" if seconds < 10_800 else f"{seconds / 3600:.0f} h"

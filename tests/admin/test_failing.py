@@ -1,0 +1,110 @@
+"""The finding ``failing``, on the rows that a worker's failed attempts leave."""
+
+from contextlib import closing
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from bothends import NotSent, Retry, RetryAfter, Transient
+from bothends.admin import status, symptoms
+from bothends.admin.health import of_consumer
+from bothends.core.consuming import HandlerTimeout
+from bothends.stores.operations import symptom_rows
+from tests.engine.worker.conftest import Desk
+
+SLOW = Retry(attempts=30, first_s=7_200, cap_s=7_200)
+
+
+class Greylisted(NotSent): ...
+
+
+@pytest.fixture
+def desk(store):
+    with closing(Desk(store)) as desk:
+        yield desk
+
+
+def fail(desk, errors):
+    """Delivers one message for each of the ``errors``, whose handler raises it."""
+
+    def handler(event):
+        raise errors[int(event.order)]
+
+    desk.declare(handler, retry=SLOW, effects=True)
+    for number in range(len(errors)):
+        assert desk.deliver(desk.record(f"m{number}", str(number))) == ["parked"]
+
+
+def found(desk):
+    [numbers] = desk.run(status.consumer_status(desk.store.admin))
+    return [problem for problem in of_consumer(numbers) if problem.kind == "failing"]
+
+
+@pytest.mark.parametrize(("count", "quiet_s", "failing_s"), [(10, 0, 60), (9, 300, 900), (1, 300, 900)])
+def test_ten_messages_are_failing_after_a_minute_and_one_after_fifteen(desk, count, quiet_s, failing_s):
+    fail(desk, [KeyError("template")] * count)
+    desk.forward(quiet_s)
+    assert found(desk) == []
+    desk.forward(failing_s - quiet_s)
+    [finding] = found(desk)
+    assert finding.what.startswith(f"{count} message")
+    assert ("of order.placed keep" in finding.what, finding.what.endswith("KeyError: 'template'")) == (True, True)
+    assert finding.since_s >= failing_s
+
+
+def test_only_errors_that_the_handler_did_not_expect_count(desk):
+    expected = [Transient("503"), RetryAfter(7_200), NotSent("451 later"), NotSent(), Greylisted("451 later")]
+    fail(desk, [*expected, HandlerTimeout("30 s")])
+    desk.forward(3_600)
+    [finding] = found(desk)
+    assert (finding.what.startswith("1 message "), finding.what.endswith("HandlerTimeout: 30 s")) == (True, True)
+
+
+def test_expected_errors_neither_count_after_a_doubtful_attempt_nor_hide_others(desk, monkeypatch):
+    monkeypatch.setattr(symptom_rows, "FAILED_MAX", 2)
+    errors = [ValueError("lost")] * 5
+    fail(desk, errors)
+    errors[:4] = [NotSent("451 later"), NotSent(), NotSent(), Transient("503")]
+    assert len(desk.retry_keys(forward_s=7_200)) == 5
+    [finding] = found(desk)
+    assert finding.what.startswith("1 message ")
+
+
+def test_the_commonest_error_is_quoted_although_its_texts_differ(desk):
+    fail(desk, [*[ValueError("rare")] * 3, *(KeyError(f"user {number}") for number in range(7))])
+    desk.forward(60)
+    assert "KeyError: 'user " in found(desk)[0].what
+
+
+def test_time_behind_another_message_does_not_count_as_failing(desk):
+    errors = {"first": Transient("503"), "second": ValueError("no")}
+
+    def handler(event, ctx):
+        if ctx.message.id in errors:
+            raise errors[ctx.message.id]
+
+    desk.declare(handler, retry=SLOW)
+    assert desk.deliver(desk.record("first"), desk.record("second")) == ["parked", "parked"]
+    del errors["first"]
+    # Moving the database's clock does not move the times in a history, so this attempt says that it has failed later.
+    desk._config = replace(desk.config, now=lambda: (datetime.now(UTC) + timedelta(days=1)).isoformat())
+    assert desk.retry_keys(forward_s=7_200) == [("first", "processed"), ("second", "parked")]
+    assert found(desk) == []
+
+
+def test_the_finding_ends_when_the_retries_succeed(desk):
+    fail(desk, [KeyError("template")])
+    desk.forward(900)
+    assert found(desk)
+    desk.declare(lambda event: None, retry=SLOW)
+    assert desk.retry_keys(forward_s=7_200) == [("m0", "processed")]
+    assert found(desk) == []
+
+
+def test_each_type_has_its_own_count():
+    def failed(name, count):
+        return [symptom_rows.FailedMessage(name, "KeyError: 1", "KeyError", 60.0)] * count
+
+    types = symptoms.failing_types([*failed("a", 5), *failed("b", 10), *failed("c", 5), *failed("d", 11)])
+    assert [(entry["name"], entry["messages"]) for entry in types] == [("d", 11), ("b", 10)]
