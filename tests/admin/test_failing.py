@@ -28,7 +28,7 @@ def desk(store):
 def fail(desk, errors):
     """Delivers one message for each of the ``errors``, whose handler raises it."""
 
-    def handler(event):
+    def handler(event, ctx):
         raise errors[int(event.order)]
 
     desk.declare(handler, retry=SLOW, effects=True)

@@ -237,12 +237,20 @@ def test_a_backlog_that_grows_steadily_raises_slow_drain_after_a_minute(scene, p
     assert f"a backlog of 20 events {f'in {TOPIC}' if place == 'broker' else 'for the limit provider'}" in what
 
 
-@pytest.mark.parametrize(("count", "per_s", "readings"), [(500, 1, None), (1_000, 1, 7), (1, 0, None)])
+@pytest.mark.parametrize(("count", "per_s", "readings"), [(500, 1, None), (1_000, 1, 7)])
 def test_a_burst_raises_slow_drain_only_if_it_takes_too_long(scene, count, per_s, readings):
     scene = scene(timeout_s=3_600)
     scene.send(count)
     scene.handle(0, per_s=per_s)
     assert list(scene.alerts(readings or 12, lambda: scene.handle(10 * per_s, per_s=per_s))) == ["slow_drain"] * bool(readings)
+
+
+def test_a_single_long_handler_raises_slow_drain_only_after_the_drain_time(scene):
+    scene = scene(timeout_s=3_600)
+    scene.send(1)
+    assert scene.alerts(1) == {}
+    scene.now_s += 880
+    assert [list(scene.alerts(1)) for _ in range(2)] == [[], ["slow_drain"]]
 
 
 @pytest.mark.parametrize("value", [0, -1, float("nan"), float("inf"), "2m"])

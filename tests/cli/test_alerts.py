@@ -154,12 +154,6 @@ def test_a_short_problem_is_not_told_and_a_database_that_cannot_be_read_ends_non
     assert watch.after(60) == [f"resolved inventory/{kind}"]
 
 
-@pytest.mark.parametrize(("drain_s", "told"), [(900, [0, 0, 0]), (901, [0, 1, 0]), (None, [0, 0, 1])])
-def test_a_consumer_that_is_too_slow(watch: Watch, drain_s: float | None, told: list[int]) -> None:
-    found = [watch.after(seconds, lag=5, drain_s=drain_s, worker_alive=True) for seconds in (0, 60, 840)]
-    assert found == [["firing inventory.stock/slow_drain"] * count for count in told]
-
-
 def test_an_outbox_that_keeps_up_is_not_slow(watch: Watch, shelf: Shelf) -> None:
     shelf.relay("r", left_s=3600)
     found = [watch.after(60, {"waiting": 9, "drain_s": None, "oldest_age_s": age_s}) for age_s in (1, 1, 30, 30)]
