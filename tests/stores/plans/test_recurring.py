@@ -26,9 +26,8 @@ READ_WHOLE = {
     r"select state, since from|select 1 from \S+parked where consumer = \S+ (and reason \S+ \S+ )?limit|due join \S+parked": (
         "count them likewise"
     ),
+    r"reason \S+ \S+ and attempts > 0": "searches them for a thousand that have failed",
     r"state = '(schema|gap)'|order by (k.state = 'waiting', )?k.since": (
-    r"from \S+parked where consumer = \S+ and reason \S+ \S+ and attempts > 0": "searches them for a thousand that have failed",
-    r"state = '(schema|gap)'|order by k.state = 'waiting', k.since": (
         "no index has the state or age of a key, and parked_max limits the keys"
     ),
     r"min\(since\)|^select number, null": "sum up a consumer's open manifests, and name the missing ones",

@@ -5,10 +5,12 @@ from typing import NamedTuple
 
 from bothends.core.begun import NOT_SENT_END
 from bothends.core.consuming import HISTORY_START, first_failure_s
+from bothends.core.retry_causes import cause_in
 from bothends.stores.common.wait_queues import IN_LINE, NAMED_LINES
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.message_names import name_in, of_task
 from bothends.stores.operations.consumer_counts import LISTED_MAX
+from bothends.stores.operations.retry_rows import HISTORY_END
 from bothends.stores.steps import Steps
 
 FAILED_MAX = 1_000
@@ -32,7 +34,7 @@ class FailedMessage(NamedTuple):
     """The task's name, or the event type."""
     error: str
     cause: str
-    """Groups the errors: the name of the exception's class."""
+    """The error's fingerprint, or the name of its class if a worker of an earlier release stored it."""
     age_s: float
     """The seconds since its first failure, or since its redrive."""
 
@@ -51,8 +53,8 @@ def failed(admin: AdminSteps, consumer: int) -> Steps[list[FailedMessage]]:
     """Returns up to ``FAILED_MAX`` messages whose last attempt ended with an unexpected exception or a timeout. ``NotSent`` is
     expected, but has no reason of its own, so it is recognised by its text, and a subclass by the history's mark."""
     result = yield admin.sql(
-        f"select type, {of_task('headers')}, error, {{age:parked_at}}, substr(history, 1, {HISTORY_START}), {{unix}} "
-        "from {s}.parked where consumer = :consumer and reason <> 'waiting' and attempts > 0 "
+        f"select type, {of_task('headers')}, error, {{age:parked_at}}, substr(history, 1, {HISTORY_START}), {{unix}}, "
+        f"{HISTORY_END} from {{s}}.parked p where consumer = :consumer and reason <> 'waiting' and attempts > 0 "
         "and reason in ('handler_error', 'handler_timeout', 'swallowed_error') "
         f"and error <> 'NotSent' and error not like :not_sent and history not like :marked limit {FAILED_MAX}",
         consumer=consumer,
@@ -64,10 +66,10 @@ def failed(admin: AdminSteps, consumer: int) -> Steps[list[FailedMessage]]:
         FailedMessage(
             name_in(type_, headers),
             error,
-            error.partition(":")[0],
+            cause_in(end).fingerprint or error.partition(":")[0],
             max(0.0, min(parked_s, now_s - (first_failure_s(history) or 0.0))),
         )
-        for type_, headers, error, parked_s, history, now_s in result.rows
+        for type_, headers, error, parked_s, history, now_s, end in result.rows
     ]
 
 
