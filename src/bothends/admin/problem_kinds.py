@@ -152,8 +152,8 @@ SECTIONS: dict[str, tuple[ProblemKind, ...]] = {
     "Consumers": (
         ProblemKind(
             "failing",
-            "Messages of one event type or task [keep failing](#failing-and-late) with an unexpected exception or a timeout: ten "
-            "messages, the oldest for a minute, or one message for 15 minutes. The finding quotes the commonest error.",
+            "Messages of one event type or task [keep failing](#failing-and-late) with an unexpected exception or a timeout: "
+            "ten messages, the oldest for a minute, or one message for 15 minutes. The finding quotes the commonest error.",
         ),
         ProblemKind(
             "dead_letters",

@@ -14,7 +14,7 @@ from bothends.stores.operations.symptom_rows import FAILED_MAX, FailedMessage
 from bothends.stores.troubles import HealthProblem
 
 MANY, MANY_S, ONE_S = 10, 60.0, 900.0
-"""Messages of one type are failing if ``MANY`` wait for a retry, the oldest since ``MANY_S`` seconds, or one since ``ONE_S``."""
+"""Messages of one type are failing if ``MANY`` wait for a retry, the oldest for ``MANY_S`` seconds, or one for ``ONE_S``."""
 DEADLINE_SHARE = 0.75
 """A message with a deadline is late once it has waited for this share of its time."""
 _LISTED_MAX = 10

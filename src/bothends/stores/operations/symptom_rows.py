@@ -92,9 +92,10 @@ def wait_queue_heads(admin: AdminSteps, consumer: int) -> Steps[list[WaitQueueHe
 
 def overdue_s(admin: AdminSteps, consumer: int) -> Steps[float | None]:
     """Returns the seconds for which the earliest retry has been due without a worker taking it, or None if there is none."""
+    # The limit is a subquery, so that a planner without statistics walks the index, and does not sort all due keys.
     result = yield admin.sql(
         "select max({age:next_at}) from (select next_at, state, lease_until from {s}.blocked_keys where consumer = :consumer "
-        f"and state <> 'held' and next_at <= {{now}} order by next_at limit {_DUE_MAX}) due "
+        f"and state <> 'held' and next_at <= {{now}} order by next_at limit (select {_DUE_MAX})) due "
         "where state <> 'waiting' and lease_until is null",
         consumer=consumer,
     )
