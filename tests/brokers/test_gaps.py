@@ -69,6 +69,7 @@ def stand_at(broker: Any, number: int) -> None:
 
 def consumer_status(shelf: Shelf, broker: Any) -> dict[str, Any]:
     [consumer] = shelf.run(status.consumer_status(shelf.admin))
+    consumer["long_runs"] = []
     _add_lag(consumer, broker, [], patience_s=60)
     return consumer
 

@@ -23,9 +23,9 @@ def start(shelf, name, *, topics=(), known=None, service=None):
 
 
 def leave_work(shelf, name):
-    """A dead and a parked message, and no worker for an hour."""
+    """A dead message, a retry that is due, and no worker for an hour."""
     shelf.letter("dead", consumer=name)
-    shelf.block(state="retrying", consumer=name)
+    shelf.block(state="retrying", consumer=name, wait_s=-1)
     shelf.parked("parked", consumer=name)
     shelf.sql("update {s}.consumers set seen_at = {ago:age_s} where name = :name", age_s=3600.0, name=name)
 

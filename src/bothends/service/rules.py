@@ -137,7 +137,8 @@ def check_ranges(consumer: ValidatedConsumerProtocol) -> None:
         raise ConfigError(f"consumer {name}: dead_letter_topic={topic!r} is not a valid topic name")
     if consumer.late not in ("dead", "run"):
         raise ConfigError(f"consumer {name}: late={consumer.late!r} is unknown; write 'dead' or 'run'")
-    if (late_s := consumer.alert_late_s) is not None and not (isinstance(late_s, int | float) and 1 <= late_s <= 2_592_000):
+    late_s: object = consumer.alert_late_s
+    if late_s is not None and not (isinstance(late_s, int | float) and 1 <= late_s <= 2_592_000):
         raise ConfigError(f"consumer {name}: alert_late_s={late_s!r} is not valid; write seconds, from 1 to 2592000 (30 days)")
     if isinstance(start, datetime) and start.tzinfo is None:
         raise ConfigError(f"consumer {name}: start={start!r} has no time zone")
