@@ -292,8 +292,8 @@ class PositionLost(BothendsError):
             )
         self.reset_options = "--to earliest" if resume is None else f"--topic {topic} --partition {partition} --to {resume}"
         super().__init__(
-            f"{topic}[{partition}]: {what or usual}. To continue, run: bothends consumers reset CONSUMER {self.reset_options} "
-            "(add --dry-run first: every event that is not in the inbox is handled)"
+            f"{topic}[{partition}]: {what or usual}. After a reset, every event that is not in the inbox is handled; --dry-run "
+            f"counts them. To continue, run: bothends consumers reset CONSUMER {self.reset_options}"
         )
         self.topic = topic
         self.partition = partition

@@ -143,7 +143,7 @@ def test_a_failover_that_loses_the_tail_is_loud_also_after_the_log_has_grown_aga
             assert values(level.read(1)) == [b"5"], "a consumer that has lost nothing goes on"
         with (
             closing(CollectingTestConsumer(broker, "ahead", "t")) as ahead,
-            pytest.raises(PositionLost, match=r"failover .* --to 5 "),
+            pytest.raises(PositionLost, match=r"failover .* --to 5$"),
         ):
             ahead.read(1)
         broker.set_position("ahead", RecordPosition("t", 0, 5))

@@ -60,6 +60,6 @@ def test_health_suggests_the_same_reset_as_the_error(bothends: Cli, shelf: Shelf
     error = PositionLost("orders.events", 1, position=5, low=0, high=9, what="records were deleted", resume=resume)
     note_stop(shelf.store, "inventory.stock", error)
     [finding] = bothends.json("health", status=1)["findings"]
-    assert f"bothends consumers reset CONSUMER {options} (add --dry-run first" in str(error)
+    assert str(error).endswith(f"--dry-run counts them. To continue, run: bothends consumers reset CONSUMER {options}")
     assert f"`bothends consumers reset inventory.stock {options}`" in finding["fix"]
     assert "--dry-run" in finding["fix"]
