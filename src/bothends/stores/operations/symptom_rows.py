@@ -10,7 +10,7 @@ from bothends.stores.common.wait_queues import IN_LINE, NAMED_LINES
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.message_names import name_in, of_task
 from bothends.stores.operations.consumer_counts import LISTED_MAX
-from bothends.stores.operations.retry_rows import HISTORY_END
+from bothends.stores.operations.retry_rows import history_end
 from bothends.stores.steps import Steps
 
 FAILED_MAX = 1_000
@@ -54,7 +54,7 @@ def failed(admin: AdminSteps, consumer: int) -> Steps[list[FailedMessage]]:
     expected, but has no reason of its own, so it is recognised by its text, and a subclass by the history's mark."""
     result = yield admin.sql(
         f"select type, {of_task('headers')}, error, {{age:parked_at}}, substr(history, 1, {HISTORY_START}), {{unix}}, "
-        f"{HISTORY_END} from {{s}}.parked p where consumer = :consumer and reason <> 'waiting' and attempts > 0 "
+        f"{history_end(admin)} from {{s}}.parked p where consumer = :consumer and reason <> 'waiting' and attempts > 0 "
         "and reason in ('handler_error', 'handler_timeout', 'swallowed_error') "
         f"and error <> 'NotSent' and error not like :not_sent and history not like :marked limit {FAILED_MAX}",
         consumer=consumer,
