@@ -120,6 +120,14 @@ def test_a_consumer_with_a_finding_is_named_above_the_table_and_comes_first(both
     assert [row.split("\t")[0] for row in rows[:3]] == ["inventory.stock", "inventory.c17", "inventory.c00"]
 
 
+def test_status_quotes_the_error_of_a_failing_consumer(bothends: Cli, shelf: Shelf) -> None:
+    shelf.block(state="retrying")
+    shelf.parked("m1")
+    shelf.sql("update {s}.parked set reason = 'handler_error', error = 'KeyError: 7', parked_at = {ago:s}", s=3_600)
+    [line] = [line for line in bothends("status").splitlines() if "KeyError: 7" in line]
+    assert line.startswith("inventory.stock: 1 message of order.created keeps failing")
+
+
 def test_a_message_that_is_exclusive_for_its_whole_run_is_named(bothends: Cli, shelf: Shelf) -> None:
     inbox, number = shelf.store.inbox, shelf.consumer("inventory.stock")
     for id, lapses, alone in (("brief", 1, True), ("lapsed", 2, False), ("voided", 2, True), ("whole", 2, True)):

@@ -9,6 +9,8 @@ from bothends.admin import mutes
 from bothends.admin.console import AdminSession
 from bothends.engine.repairs.audit import AuditActor
 from bothends.service.application import of
+from bothends.web.backend import DashboardBackend
+from bothends.web.dashboard import Dashboard
 from tests.web.conftest import one_store
 from tests.web.shop import STOCK, Shop
 
@@ -38,6 +40,31 @@ def test_a_consumer_with_a_finding_is_red_and_stands_apart(crowd: Shop) -> None:
     assert tables(crowd, "/consumers") == [[(STOCK, "bad", "dead letters")], green]
     assert tables(crowd, "/") == [[(STOCK, "bad", "dead letters")], green[:8]]
     assert '<a href="/consumers">22 more consumers</a>' in crowd.client().get("/").text
+
+
+def test_a_consumer_whose_messages_keep_failing_is_red_with_its_error(crowd: Shop) -> None:
+    crowd.shelf.block(state="retrying")
+    crowd.shelf.parked("m1")
+    crowd.shelf.sql("update {s}.parked set reason = 'handler_error', error = 'KeyError: 7', parked_at = {ago:s}", s=3_600)
+    assert tables(crowd, "/")[0] == [(STOCK, "bad", "failing")]
+    card = crowd.client().get("/").text.partition('<section class="card trouble">')[2].partition("</section>")[0]
+    assert "KeyError: 7" in card
+    assert f'href="/keys?consumer={STOCK}">See messages</a>' in card
+
+
+def test_a_late_consumer_is_amber_and_needs_attention(crowd: Shop) -> None:
+    crowd.shelf.block(state="retrying", wait_s=-3_600)
+    crowd.shelf.parked("m1")
+    crowd.shelf.sql("update {s}.parked set reason = 'transient'")
+    now_s = [0.0]
+    crowd.backend.close()
+    crowd.backend = DashboardBackend(lambda: of(crowd.service), lambda: now_s[0])
+    crowd.dashboard = Dashboard(crowd.backend, crowd.access)
+    for _ in range(10):  # Only a series of readings shows that the backlog is not shrinking.
+        crowd.client().get("/api/health")
+        now_s[0] += 60
+    assert tables(crowd, "/")[0] == [(STOCK, "warn", "late")]
+    assert '<span class="dot warn"></span>1 consumer needs attention' in crowd.client().get("/").text
 
 
 def test_the_overview_omits_no_consumer_that_is_in_trouble(crowd: Shop) -> None:

@@ -13,6 +13,7 @@ from bothends.admin.problems import ProblemWatch
 from bothends.admin.running import longest_first, runs, which
 from bothends.admin.status import read
 from bothends.admin.status_types import AppStatus, ConsumerStatus, JobStatus, OutboxStatus, Run
+from bothends.admin.symptoms import failing
 from bothends.admin.troubles import as_finding
 from bothends.base.config.resolving import app_name, shown, unknown_variables
 from bothends.cli.dead import ConsumerOption, Limit
@@ -54,7 +55,8 @@ def status(app: AppArgument = None, app_option: AppOption = None, service: Servi
         else:
             _print_outbox(outbox)
     say()
-    _print_consumers(numbers, ProblemWatch(app_console.app, status_hooks(), service).look(numbers).findings, app or app_option)
+    found = ProblemWatch(app_console.app, status_hooks(), service).look(numbers)
+    _print_consumers(numbers, found.findings, app or app_option)
     for consumer in numbers["consumers"]:
         _print_details(consumer)
     _print_ignored_types(numbers["consumers"])
@@ -64,7 +66,7 @@ def status(app: AppArgument = None, app_option: AppOption = None, service: Servi
     for problem in numbers["problems"]:
         if problem not in already_printed:
             say(problem)
-    _note_warnings(numbers, app or app_option)
+    _note_warnings(found.warnings, app or app_option)
 
 
 def _print_outbox(outbox: OutboxStatus) -> None:
@@ -150,8 +152,8 @@ def _print_details(consumer: ConsumerStatus) -> None:
             f"job {consumer['consumer']} ({job['schedule']}): last success {_run_time(job, job['last_success'] or 'none')}, "
             f"next {job['next']}{unfinished}"
         )
-    for trouble in consumer["troubles"]:
-        say(f"{consumer['consumer']}: {trouble['what']}")
+    for what in [problem.what for problem in failing(consumer)] + [trouble["what"] for trouble in consumer["troubles"]]:
+        say(f"{consumer['consumer']}: {what}")
     if consumer["waiting"]:
         say(
             f"{consumer['consumer']}: {amount(consumer['waiting'], 'message is', 'messages are')} waiting in the database "
@@ -224,9 +226,9 @@ def _print_verified(consumers: list[ConsumerStatus], *, keeps: bool) -> None:
             echo(f"{consumer['consumer']} does not verify {why}")
 
 
-def _note_warnings(numbers: AppStatus, app: str | None) -> None:
-    for warning in numbers["warnings"]:
-        note(f"{warning['where']}: {warning['what']}; {copyable(warning['fix'], app)}")
+def _note_warnings(warnings: Sequence[HealthProblem], app: str | None) -> None:
+    for warning in warnings:
+        note(f"{warning.where}: {warning.what}; {copyable(warning.fix, app)}")
 
 
 def _first_names(names: list[str], if_more: str = "") -> str:
@@ -306,7 +308,7 @@ def health(app: AppArgument = None, app_option: AppOption = None, service: Servi
             )
         if not problems:
             say("healthy")
-        _note_warnings({**numbers, "warnings": warnings}, app or app_option)
+        _note_warnings(found.warnings, app or app_option)
         for mute in found.muted:
             hidden = "; ".join(problem["what"] for problem in mute["problems"]) or "no such problem at present"
             note(f"{mute['where']}: {mute['kind']} is muted until {mute['until']} by {mute['by']} ({mute['note']}): {hidden}")

@@ -133,7 +133,9 @@ def _templates() -> jinja2.Environment:
     )
     environment.filters.update(state_of=state_of, split_by_trouble=split_by_trouble)
     environment.tests["alerting"] = is_alerting
-    environment.globals.update(timedelta=timedelta, declared=DECLARED, consequences=consequences, NOT_STORED=story_lines.NOT_STORED)
+    environment.globals.update(
+        timedelta=timedelta, declared=DECLARED, consequences=consequences, NOT_STORED=story_lines.NOT_STORED
+    )
     return environment
 
 
