@@ -1,13 +1,9 @@
 """The overview and the list of consumers show trouble first, and apart from the healthy consumers."""
 
 import re
-from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from bothends.admin import mutes
-from bothends.admin.console import AdminSession
-from bothends.engine.repairs.audit import AuditActor
 from bothends.service.application import of
 from bothends.web.backend import DashboardBackend
 from bothends.web.dashboard import Dashboard
@@ -97,9 +93,8 @@ def test_a_consumer_without_workers_and_without_work_is_not_red(crowd: Shop) -> 
 
 def test_a_muted_problem_does_not_make_its_consumer_green(crowd: Shop) -> None:
     crowd.letter("m1", b"k1")
-    console = AdminSession(of(crowd.service))
-    mutes.mute(console.databases(), "dead_letters", STOCK, datetime.now(UTC) + timedelta(days=1), AuditActor("anna", "known"))
-    console.close()
+    mute = {"kind": "dead_letters", "where": STOCK, "until": "1d", "reason": "known"}
+    assert crowd.client().post("/api/mute", json=mute).status_code == 200
     assert tables(crowd, "/")[0] == [(STOCK, "soft", "muted")]
     assert "All is well" not in crowd.client().get("/").text
 
