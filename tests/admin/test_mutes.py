@@ -39,7 +39,8 @@ class Operator:
         return [finding.kind for finding in self.found.findings], changes
 
     def mute(self, kind, where=STOCK, until="1h", actor=ANNA):
-        return mutes.mute(mutes.target(self.console, self.read(), [], kind, where), mutes.until_of(until), actor)
+        target = mutes.target(self.console, self.read(), [], kind, where)
+        return mutes.mute(target, mutes.until_of(target, until), actor)
 
     def unmute(self, kind, where=STOCK):
         return mutes.unmute(mutes.target(self.console, self.read(), [], kind, where), ANNA)
@@ -105,11 +106,22 @@ def test_each_change_is_audited_once(operator, shelf):
     assert shelf.audits() == [("anna", verb, "outbox inventory", "known") for verb in ("mute", "unmute")]
 
 
+def test_a_duration_counts_from_the_databases_clock(operator, monkeypatch):
+    def database_time(admin):
+        yield from ()
+        return 4_102_444_800.0
+
+    monkeypatch.setattr("bothends.stores.operations.cause_rows.unix_now", database_time)
+    operator.mute("paused", until="2h")
+    assert operator.read()["mutes"][0]["until"] == "2100-01-01T02:00:00Z"
+
+
 def test_a_mute_that_could_hide_nothing_or_would_never_end_is_refused(operator):
     for wrong, says in (
         ({"kind": "hold_keys"}, "no kind of problem 'hold_keys'"),
         ({"where": "stok"}, "use one of: inventory, inventory.stock, outbox inventory"),
         ({"until": "soon"}, "a mute cannot end at 'soon'"),
+        ({"until": "999999999d"}, "a mute cannot end at"),
         ({"until": "2020-01-01"}, "must end in the future"),
         ({"until": "400d"}, "within the next 366 days"),
         ({"actor": AuditActor("anna", " ")}, "needs a note"),

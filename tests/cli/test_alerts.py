@@ -72,13 +72,11 @@ class Watch:
         self.receiver, self.now, self.app = receiver, 0.0, load("shop")
         self.alerts = AlertMonitor(self.app, status_hooks(), clock=lambda: self.now)
 
-    def after(self, seconds: float, outbox: Any = None, **consumer: Any) -> list[str]:
-        """What the receiver gets from a look so much later, with these numbers changed."""
+    def after(self, seconds: float) -> list[str]:
+        """What the receiver gets from a look so much later."""
         self.now += seconds
         with closing(AdminSession(self.app)) as console:
             numbers = status.read(console, None, status_hooks())
-        numbers["outboxes"][0].update(outbox or {})
-        numbers["consumers"] = [one | consumer for one in numbers["consumers"]]
         self.receiver.got.clear()
         self.alerts.look(numbers)
         self.alerts.send(lambda _: False)
@@ -156,8 +154,14 @@ def test_a_short_problem_is_not_told_and_a_database_that_cannot_be_read_ends_non
 
 def test_an_outbox_that_keeps_up_is_not_slow(watch: Watch, shelf: Shelf) -> None:
     shelf.relay("r", left_s=3600)
-    found = [watch.after(60, {"waiting": 9, "drain_s": None, "oldest_age_s": age_s}) for age_s in (1, 1, 30, 30)]
-    assert found == [[], [], [], ["firing outbox inventory/slow_drain"]]
+    shelf.outbox(9)
+    shelf.sql("update {s}.outbox set time = '2100-01-01T00:00:00Z'")
+    assert watch.after(60) + watch.after(60) == []
+    shelf.sql("update {s}.outbox set time = '2026-01-01T00:00:00Z'")
+    assert [watch.after(60), watch.after(60)] == [
+        [],
+        ["firing outbox inventory/outbox_late", "firing outbox inventory/slow_drain"],
+    ]
 
 
 def test_alerts_wait_for_their_receiver_in_order(receiver: Receiver, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,7 +5,7 @@ databases that can be reached, and any one copy is enough.
 """
 
 from collections.abc import Iterable
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import NamedTuple
 
@@ -13,7 +13,7 @@ from bothends.admin import causes
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.problem_kinds import KINDS
 from bothends.admin.status_types import BaseStatus, Finding, Mute
-from bothends.base.config.settings import EXAMPLES
+from bothends.base.config.settings import EXAMPLES, seconds_of
 from bothends.engine.repairs.audit import AuditActor, audit
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.errors import BothendsError, ConfigError
@@ -77,11 +77,15 @@ def target(console: AdminSession, numbers: BaseStatus, findings: Iterable[Findin
     return MuteTarget(kind, matches[0], list(dict.fromkeys(databases)), list(errors))
 
 
-def until_of(text: str) -> datetime:
-    """Parses the end of a mute, which is written like the end of a hold. Raises ConfigError for anything else."""
+def until_of(target: MuteTarget, text: str) -> datetime:
+    """Parses the end of a mute: a date, a time, or a duration from now by the database's clock, which also ends the mute.
+    Raises ConfigError for anything else."""
     try:
-        return causes.until_of(text)
-    except ConfigError as error:
+        if (seconds := seconds_of(text)) is None:
+            return causes.until_of(text)
+        database = target.databases[0]
+        return datetime.fromtimestamp(database.ask(cause_rows.unix_now(database.store.admin)), UTC) + timedelta(seconds=seconds)
+    except (ConfigError, ValueError, OverflowError) as error:
         raise ConfigError(f"a mute cannot end at {text[:50]!r}; write {EXAMPLES}, or a date such as 2027-01-31") from error
 
 

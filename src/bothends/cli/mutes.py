@@ -38,9 +38,9 @@ def mute(
     A muted problem raises no alert, and does not change the exit status of `bothends health`. You can mute a problem before it
     begins, for example for planned maintenance.
     """
-    end = mutes.until_of(until)
     with console(app) as app_console:
         target = _target(app_console, kind, where)
+        end = mutes.until_of(target, until)
         ask(f"Mute {kind} of {target.where} until {end:%Y-%m-%d %H:%M %Z}?", yes)
         mutes.mute(target, end, actor(by, reason))
     if json:

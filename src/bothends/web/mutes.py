@@ -26,7 +26,8 @@ class MuteAct(MuteName):
 
 def mute(visit: DashboardRequestContext, asked: NewMute) -> OperatorActionResult:
     """Mutes the problems of one kind and place. Before `until`, they raise no alert, and are listed only in `muted`."""
-    target, until = _target(visit, asked), mutes.until_of(asked.until)
+    target = _target(visit, asked)
+    until = mutes.until_of(target, asked.until)
     changed = mutes.mute(target, until, visit.actor(asked.reason))
     return _result(target, f"is muted until {until:%Y-%m-%d %H:%M %Z}", changed=changed)
 
