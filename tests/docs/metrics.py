@@ -14,16 +14,17 @@ behind one port, run `bothends relay` and `bothends work` as separate processes 
 
 ## Alert rules and the Grafana dashboard
 
-The rules in [alerts.yaml](../../examples/monitoring/alerts.yaml) raise [the same alerts as the webhook](health.md#alerts), because
-they read `bothends_alerts_firing`. So the bothends settings decide the thresholds, and a [muted](health.md#muting-a-problem) problem
-raises no alert. The alerts are named `BothendsCritical` and `BothendsWarning`, and have the labels `kind` and `where`. Alerts about a
-consumer also have the labels `consumer`, `owner` and `runbook`, which you can use for routing in Alertmanager.
+The rules in [alerts.yaml](../../examples/monitoring/alerts.yaml) raise [the same alerts as the webhook](health.md#alerts),
+because they read `bothends_alerts_firing`. So the bothends settings decide the thresholds, and a
+[muted](health.md#muting-a-problem) problem raises no alert. The alerts are named `BothendsCritical` and `BothendsWarning`,
+and have the labels `kind` and `where`. Alerts about a consumer also have the labels `consumer`, `owner` and `runbook`, which
+you can use for routing in Alertmanager.
 
-Four more rules report that no process serves the gauges, that a replication slot retains more than 512 MiB, that a process is stuck,
-and that a child process keeps restarting.
+Four more rules report that no process serves the gauges, that a replication slot retains more than 512 MiB, that a process is
+stuck, and that a child process keeps restarting.
 
-A [missing event](../how-to/lost-events.md) raises an alert at once. `bothends_events_missing` exists only for
-consumers that have received a manifest, so an absent series means that losses are unknown, not that there are none.
+A [missing event](../how-to/lost-events.md) raises an alert at once. `bothends_events_missing` exists only for consumers that
+have received a manifest, so an absent series means that losses are unknown, not that there are none.
 `bothends_consumer_verified` is 0 if manifests do not cover all of a consumer's events.
 
 The alert rules and [grafana.json](../../examples/monitoring/grafana.json) assume that your Prometheus server monitors a single
