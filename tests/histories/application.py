@@ -119,6 +119,7 @@ def declare(release, urls, failures, runs, provider):
             format=ForeignJson(id="id", type_field="type") if one.has_format else None,
             retry=Retry(first_s=HOUR_S, cap_s=HOUR_S),
             concurrency=1,
+            replayable=True,
             limit=Limit("each-key", rate="2/s", running=1, by="key") if one.is_limited else None,
         )
         for handler in one.handlers:

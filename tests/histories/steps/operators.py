@@ -3,9 +3,11 @@
 import time
 from datetime import UTC, datetime
 
+from bothends.base.codecs import resent
 from tests.histories import excuses, oracle, payment_oracle, repairs, trips
 from tests.histories.application import KEYS
 from tests.histories.clock import MINUTE_S
+from tests.histories.ledger import effects_of
 from tests.histories.payments import CONSUMERS as CASHIERS
 from tests.histories.steps.step import require, step
 
@@ -64,6 +66,25 @@ def _reset_chosen(world, to):
         reset(world, _chosen(world), to)
         if to == "earliest":
             reset_for_saga(world, world.release.saga, trips.RECEIVER)
+
+
+@step
+def rebuild(world):
+    """The effects of the events that the broker still has are the read model, which is emptied and replayed."""
+    require(world.ground.has_positions)
+    consumer = _chosen(world)
+    with world.stopped(relay=False):
+        if answer := world.change("consumers", "reset", consumer.full_name, "--to", "earliest", "--again"):
+            events = {world.ledger.event_of(record) for record in world.ground.records() if _is_for(consumer, record)}
+            for label, handler in effects_of(events, consumer.handlers):
+                own = f"label = '{label}' and handler = '{handler}' and consumer = '{consumer.first_name}'"
+                world.sql("stock", f"delete from effects where {own}")
+            excuses.reset(world, consumer, answer)
+
+
+def _is_for(consumer, record):
+    copy = resent.find(record.headers)
+    return copy is None or (not copy.probe and (copy.to is None or not {consumer.full_name, consumer.group}.isdisjoint(copy.to)))
 
 
 def reset_for_saga(world, *consumers):
