@@ -348,9 +348,11 @@ def test_a_worker_that_starts_during_the_reset_handles_nothing_and_keeps_it_from
 
     with monkeypatch.context() as patch:
         give_up_at_once(patch)
-        before_step(patch, 3, start)
+        before_step(patch, 5, start)  # one of the two partitions has been rewound
         again(ends, status=2)
     assert "stays paused until you run this command again" in ends.err
+    assert sorted(lag.position == 0 for lag in lags(ends)) == [False, True]
+    assert "paused" in ends.findings()
     ends.stop("stock")
     assert ends.effects() == []
     again(ends)
