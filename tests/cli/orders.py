@@ -99,7 +99,7 @@ def declare(shop_database=None, backoffice_database=None):
     saga.on(Charged)(finish)
     saga.on(StepFailed, TimedOut)(lambda failure, saga: saga.abort())
     shop.consumer("confirmations", owner="team").handle(Paid)(confirm)
-    shop.consumer("copies", owner="team").handle(Placed)(copy)
+    shop.consumer("copies", owner="team", inbox=False).handle(Placed)(copy)
     backoffice = Service("backoffice", database=backoffice_database, redact=[re.compile(r"\S+@example.org")])
     backoffice.consumer("cards", owner="team", retry=retry).handle(Charge)(charge)
     smtp = backoffice.consumer("smtp", owner="team", retry=retry)

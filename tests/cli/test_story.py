@@ -15,6 +15,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
 from bothends.service.application import load
 from bothends.stores import open_store
+from bothends.stores.dialect import SqlBuilder
 from bothends.testing import Harness
 from bothends.testing.relay_driver import records_of
 from bothends.web.access import DashboardAuthenticator, User
@@ -129,7 +130,7 @@ def test_an_order_is_followed_through_a_saga_to_an_email_that_has_failed_in_anot
         r"    see: bothends dead show 1 --consumer backoffice.smtp\n",
         first,
     )
-    assert [line for line in history if "Added" not in line and "Published" not in line and "copies" not in line] == [
+    assert [line for line in history if "Added" not in line and "Published" not in line] == [
         "order.placed  key=4711",
         "|  Handled by shop.checkout",
         "|  Saga shop.checkout 4711: finished",
@@ -222,6 +223,7 @@ def test_a_success_after_failures_promises_no_history_of_them(app):
 
 @on_sqlite
 def test_all_events_of_a_handler_are_followed_up_to_the_limit_of_a_story(app, monkeypatch):
+    """The consumer that emits them has no inbox."""
     placed = app.add(Placed("4711", copies=60))
     assert derived_id("shop", placed, "shop.copies", 59) in app.cli("trace", placed)
     assert "incomplete" not in app.cli.err
@@ -277,3 +279,19 @@ def test_a_message_behind_a_dead_letter_and_an_event_that_the_broker_rejects(bot
     assert f"behind dead letter {number}, which has the same key\n    error: ValueError: no" in bothends("trace", "m2")
     assert "next attempt" not in bothends.out
     assert "Rejected by the broker in the outbox of orders\n    error: too_large" in bothends("trace", "h1")
+
+
+def test_consumers_that_have_no_row_of_a_story_add_one_statement_each(bothends, shelf, monkeypatch):
+    def count_statements():
+        statements = []
+        with monkeypatch.context() as patch:
+            sql = SqlBuilder.sql
+            patch.setattr(SqlBuilder, "sql", lambda self, text, **params: statements.append(text) or sql(self, text, **params))
+            bothends("trace", "m1")
+        return len(statements)
+
+    shelf.letter("m1")
+    alone = count_statements()
+    for number in range(30):
+        shelf.consumer(f"inventory.other{number}")
+    assert count_statements() - alone <= 30

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cache, partial
 from typing import Any, NamedTuple, TypeVar
 
 from bothends.admin import story_sagas, trace
@@ -40,9 +40,9 @@ EVENTS_MAX, DEPTH_MAX = 500, 30
 """Largest number of events in a story, and of events in a chain of causes."""
 FOLLOWED_MAX = 100
 """Largest number of a key's events that are followed. The latest are chosen."""
-_ORDINALS = 50
-"""How many of a handler's possible event ids are looked up at once. The next ones follow if the second half has an event."""
-_IDS_PER_QUERY, _SOURCES_MAX, _CORRELATIONS_MAX, _CONSUMERS_MAX = 5_000, 10, 20, 1_000
+_ORDINALS = 8
+"""How many of a handler's possible event ids are looked up first. If one of them exists, twice as many follow, and so on."""
+_IDS_PER_QUERY, _SOURCES_MAX, _CORRELATIONS_MAX, _CONSUMERS_MAX = 2_000, 10, 20, 1_000
 
 
 class _Link(NamedTuple):
@@ -99,6 +99,7 @@ class StorySearch:
         self._services: dict[AdminDatabase, list[Service]] = {}
         self._consumers: dict[AdminDatabase, list[tuple[StoredConsumer, str]]] = {}
         """Each database's consumers, with the name from which they derive ids."""
+        self._without_inbox = {name for c in console.app.declared() if not c.inbox for name in console.names(c)}
         self._events: dict[str, _Event] = {}
         self._proposed: dict[str, _Link] = {}
         """The links whose events are looked up next."""
@@ -266,12 +267,10 @@ class StorySearch:
             self._propose(id, _Link(event.id))
 
     def _propose_from_handler(self, event: _Event, database: AdminDatabase, consumer: StoredConsumer, name: str) -> None:
-        """Proposes the ids that a consumer gives to the events that it emits for ``event``. A consumer may have no inbox, so
-        reading the event's topic is enough."""
+        """Proposes the ids that a consumer gives to the events that it emits for ``event``. A consumer without an inbox may
+        have handled any event of its topics."""
         places = {entry["where"] for entry in _entries_at(event, database, consumer)}
-        declared = self._console.declared(consumer.name)
-        topic = event.first("topic")
-        if places or topic in consumer.topics or (topic is None and declared is not None and not declared.inbox):
+        if places or (consumer.name in self._without_inbox and event.first("topic") in (None, *consumer.topics)):
             link = _Link(event.id, database.name, consumer.name)
             for source in _sources(event):
                 self._propose_ordinals(link, source, name, range(_ORDINALS))
@@ -279,11 +278,11 @@ class StorySearch:
                     self._propose_ordinals(link, source, name, range(-1, -1 - _ORDINALS, -1))
 
     def _propose_ordinals(self, link: _Link, source: str, name: str, ordinals: range) -> None:
-        following = range(ordinals.stop, 2 * ordinals.stop - ordinals.start, ordinals.step)
-        with_more = link._replace(more=partial(self._propose_ordinals, link, source, name, following))
-        for n, ordinal in enumerate(ordinals):
+        following = range(ordinals.stop, 3 * ordinals.stop - 2 * ordinals.start, ordinals.step)
+        link = link._replace(more=cache(partial(self._propose_ordinals, link, source, name, following)))
+        for ordinal in ordinals:
             if (id := derived_id(source, link.parent, name, ordinal)) not in self._links:
-                self._propose(id, with_more if 2 * n >= len(ordinals) else link)
+                self._propose(id, link)
 
     def _find_instances(
         self, database: AdminDatabase, consumer: StoredConsumer, *, ids: Iterable[str] = (), keys: Iterable[bytes] = ()

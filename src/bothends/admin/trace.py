@@ -64,14 +64,15 @@ def trace(admin: AdminSteps, event_id: str) -> Steps[list[Entry]]:
     return in_order([entry for _, entry in found] + (yield from find_scheduled_actions(admin, event_id)))
 
 
-def find_entries(admin: AdminSteps, consumers: Iterable[StoredConsumer], ids: Sequence[str]) -> Steps[list[tuple[str, Entry]]]:
+def find_entries(admin: AdminSteps, consumers: Sequence[StoredConsumer], ids: Sequence[str]) -> Steps[list[tuple[str, Entry]]]:
     """Returns (id, entry) for each row of these events in the outbox and at ``consumers``."""
     found: list[tuple[str, Entry]] = []
     for place, table in IN_OUTBOX.items():
         rows = yield from traces.added_events(admin, table, ids)
         found += [(row.id, {"where": place, **_to_entry(row), "key": shown(row.key)}) for row in rows]
-    for consumer in consumers:
-        for place, fields in (yield from _find_at_consumer(admin, consumer.id, ids)):
+    known = yield from traces.known_at_consumers(admin, [consumer.id for consumer in consumers], ids)
+    for consumer in (consumer for consumer in consumers if consumer.id in known):
+        for place, fields in (yield from _find_at_consumer(admin, consumer.id, known[consumer.id])):
             found.append((fields.pop("id"), {"where": place, "consumer": consumer.name, **fields}))
     return found
 

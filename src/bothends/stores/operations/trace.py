@@ -163,6 +163,21 @@ def _attribute(attributes: str | None, name: str) -> str | None:
         return None
 
 
+def known_at_consumers(texts: SqlBuilder, consumers: Sequence[int], ids: Sequence[str]) -> Steps[dict[int, list[str]]]:
+    """Returns, for each of these consumers that has a row of any of these events, the ids of those events."""
+    known: dict[int, set[str]] = {}
+    for table, column in (("inbox", "id"), ("parked", "id"), ("dead_letters", "message_id"), ("effects", "message_id")):
+        result = yield texts.sql(
+            f"select consumer, {column} from {{s}}.{table} where consumer {{any:consumers}} and {column} {{text:ids}} "
+            f"limit {SCAN_MAX}",
+            consumers=texts.values(consumers),
+            ids=texts.values(ids),
+        )
+        for consumer, id in result.rows:
+            known.setdefault(consumer, set()).add(id)
+    return {consumer: sorted(found) for consumer, found in known.items()}
+
+
 def inbox_rows(texts: SqlBuilder, consumer: int, ids: Sequence[str]) -> Steps[list[TracedInboxRow]]:
     query = f"select id, source, state, {{at:changed_at}} from {{s}}.inbox where id {_OF_EVENTS}"
     result = yield texts.sql(query, consumer=consumer, ids=texts.values(ids))
