@@ -84,7 +84,9 @@ def rebuild(world):
 
 def _is_for(consumer, record):
     copy = resent.find(record.headers)
-    return copy is None or (not copy.probe and (copy.to is None or not {consumer.full_name, consumer.group}.isdisjoint(copy.to)))
+    return copy is None or (
+        not copy.probe and (copy.to is None or not {consumer.full_name, consumer.group}.isdisjoint(copy.to))
+    )
 
 
 def reset_for_saga(world, *consumers):
