@@ -204,7 +204,8 @@ def test_every_act_can_be_carried_out_in_the_browser(shop: Shop, options: dict[s
         page.on("request", lambda sent: posted.append(sent.url.removeprefix(root)) if sent.method == "POST" else None)
         act_on_dead_letters(page)
         page.goto("/keys")
-        press(page, "k1", "Retry now", "k5")
+        page.get_by_text("Retry all…").click()
+        press(page, "Retry now", "k1", "Retry now", "k5")
         edit(page)
         press(page, "k5")
         page.get_by_text("Skip…").click()
@@ -235,6 +236,7 @@ def test_every_act_can_be_carried_out_in_the_browser(shop: Shop, options: dict[s
         "dead edit",
         "dead redrive",
         "dead redrive",
+        "keys retry",
         "keys retry",
         "keys replace",
         "keys skip",
