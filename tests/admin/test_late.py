@@ -2,6 +2,7 @@
 
 import time
 from contextlib import ExitStack, closing
+from datetime import timedelta
 from types import SimpleNamespace
 
 import pytest
@@ -9,8 +10,10 @@ import pytest
 from bothends import ConfigError, Service
 from bothends.admin import metrics, status
 from bothends.admin.console import AdminSession
+from bothends.admin.health import findings
 from bothends.admin.problems import ProblemWatch
 from bothends.base.codecs.requests import DEADLINE, WITHDRAW_AFTER
+from bothends.base.system.processes import this_process
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
 from bothends.core.limits import AppliedLimit
@@ -268,3 +271,28 @@ def test_workers_may_be_scaled_to_zero_until_a_retry_is_due(scene, shelf, wait_s
     shelf.parked("m1", consumer=name)
     shelf.sql("update {s}.consumers set seen_at = {ago:day_s}", day_s=86_400)
     assert [finding.kind for finding in scene.watch.look(scene.read()).findings] == kinds
+
+
+def test_a_job_needs_a_worker_for_its_first_start_and_not_between_its_runs(shelf):
+    def kinds():
+        return [finding.kind for finding in findings(status.read(console, None, status_hooks()), status_hooks())]
+
+    service = Service("inventory", database=shelf.store.url)
+    service.job("close-year", every=timedelta(days=366))(lambda: None)
+    with closing(AdminSession(of(service))) as console:
+        assert kinds() == ["no_worker"]
+        shelf.consumer("inventory.close-year")
+        shelf.sql("update {s}.consumers set topics = '[]', start_at = 'earliest', seen_at = {ago:day_s}", day_s=86_400)
+        assert kinds() == []
+        shelf.block(state="retrying", wait_s=-1, consumer="inventory.close-year")
+        shelf.parked("2027-01-01T00:00:00Z", consumer="inventory.close-year")
+        assert kinds() == ["no_worker"]
+
+
+def test_the_time_in_a_long_handler_is_not_a_wait(scene, shelf):
+    scene = scene(timeout_s=7_200)
+    scene.send(1)
+    scene.now_s += 3_600
+    shelf.run(shelf.store.inbox.mark_start(shelf.consumer(), this_process(shelf.store.dialect.has_server), '[["orders", "m1"]]', alone=False, crashes=0))
+    shelf.sql("update {s}.runs set opened = {ago:age_s}", age_s=3_590.0)
+    assert scene.numbers()["oldest_wait_s"] <= 10
