@@ -293,6 +293,10 @@ def test_the_time_in_a_long_handler_is_not_a_wait(scene, shelf):
     scene = scene(timeout_s=7_200)
     scene.send(1)
     scene.now_s += 3_600
-    shelf.run(shelf.store.inbox.mark_start(shelf.consumer(), this_process(shelf.store.dialect.has_server), '[["orders", "m1"]]', alone=False, crashes=0))
+    shelf.run(
+        shelf.store.inbox.mark_start(
+            shelf.consumer(), this_process(shelf.store.dialect.has_server), '[["orders", "m1"]]', alone=False, crashes=0
+        )
+    )
     shelf.sql("update {s}.runs set opened = {ago:age_s}", age_s=3_590.0)
     assert scene.numbers()["oldest_wait_s"] <= 10
