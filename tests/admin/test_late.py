@@ -22,6 +22,7 @@ from bothends.features.wiring import status_hooks
 from bothends.message import RecordPosition
 from bothends.service.application import of
 from bothends.stores.rows import OrderingKey, ParkedOrDeadMessage, pack_headers
+from bothends.stores.steps import run
 from bothends.testing.conformance.members import publish
 from tests.engine.worker.conftest import TOPIC, Placed
 
@@ -289,14 +290,13 @@ def test_a_job_needs_a_worker_for_its_first_start_and_not_between_its_runs(shelf
         assert kinds() == ["no_worker"]
 
 
+@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 def test_the_time_in_a_long_handler_is_not_a_wait(scene, shelf):
+    """On SQLite this process counts as a live worker. PostgreSQL would need a worker's session."""
     scene = scene(timeout_s=7_200)
     scene.send(1)
     scene.now_s += 3_600
-    shelf.run(
-        shelf.store.inbox.mark_start(
-            shelf.consumer(), this_process(shelf.store.dialect.has_server), '[["orders", "m1"]]', alone=False, crashes=0
-        )
-    )
+    worker = this_process(shelf.store.dialect.has_server)
+    run(shelf.store.inbox.mark_start(shelf.consumer(), worker, '[["orders", "m1"]]', alone=False, crashes=0), shelf.connection)
     shelf.sql("update {s}.runs set opened = {ago:age_s}", age_s=3_590.0)
     assert scene.numbers()["oldest_wait_s"] <= 10
