@@ -300,3 +300,22 @@ def test_the_time_in_a_long_handler_is_not_a_wait(scene, shelf):
     run(shelf.store.inbox.mark_start(shelf.consumer(), worker, '[["orders", "m1"]]', alone=False, crashes=0), shelf.connection)
     shelf.sql("update {s}.runs set opened = {ago:age_s}", age_s=3_590.0)
     assert scene.numbers()["oldest_wait_s"] <= 10
+
+
+@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+def test_slow_handlers_that_keep_up_raise_no_alert(scene, shelf):
+    """Two messages arrive each second, and each is in its handler for a minute. None of them waits."""
+    scene = scene(timeout_s=7_200)
+    worker = this_process(shelf.store.dialect.has_server)
+    run(shelf.store.inbox.mark_start(shelf.consumer(), worker, '[["orders", "w1"]]', alone=False, crashes=0), shelf.connection)
+    shelf.sql("update {s}.runs set opened = {ago:age_s}", age_s=60.0)
+    for _ in range(6):
+        scene.now_s += 10
+        scene.send(20)
+
+    def flow():
+        scene.send(20)
+        scene.handle(20, per_s=2)
+
+    assert scene.alerts(12, flow) == {}
+    assert scene.numbers()["drain_s"] == 60

@@ -121,7 +121,9 @@ def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthProbl
         waits.add_at_broker(consumer, ages, is_known=not consumer["lag"] or bool(ages))
         _add_stall(consumer, patience_s, oldest_s, has_ages=has_ages)
         consumer["troubles"] += map(troubles.as_json, _expiring_topics(broker, ages))
-        _add_drain_time(consumer, _arrivals_per_s(broker, partitions, _rate_of(consumer)) if oldest_s > OLD_S else 0.0)
+        # The messages in slow handlers are lag too, which stays the same although the consumer keeps up.
+        is_behind = any(wait["place"] == "broker" and wait["age_s"] > OLD_S for wait in consumer["waits"])
+        _add_drain_time(consumer, _arrivals_per_s(broker, partitions, _rate_of(consumer)) if is_behind else 0.0)
     except (PublishError, PositionLost) as error:
         unknown.append(unreachable(name, f"the consumer's next record cannot be read: {error}"))
 

@@ -25,8 +25,8 @@ def of_consumer(consumer: ConsumerStatus, settings: Settings, history: StatusHis
     if consumer["paused"] or not consumer["worker_alive"] or not (count := backlog(consumer)):
         return []
     place, fix = describe_wait(consumer, consumer["waits"][0]) if consumer["waits"] else ("", advice_for_slow(consumer))
-    growth_per_s = history.growth_per_s("backlog", consumer["consumer"]) or 0.0
-    if growth_per_s > 0 and _is_behind(consumer, count):
+    growth_per_s = (history.growth_per_s("backlog", consumer["consumer"]) or 0.0) if _is_behind(consumer, count) else 0.0
+    if growth_per_s > 0:
         what = f"a backlog of {amount(count, 'event')} {place + ' ' if place else ''}grows by {growth_per_s * 60:,.0f} a minute"
         return [HealthProblem("slow_drain", what, fix, after_s=settings.alert_after_s)]
     if consumer["limits"]:
