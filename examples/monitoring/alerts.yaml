@@ -24,11 +24,12 @@ groups:
           description: "`bothends health` or the dashboard shows the cause and the next step."
       # The other rules watch the monitoring itself, the disk and single processes.
       - alert: BothendsGaugesMissing
-        expr: absent(bothends_database_up)
+        # Only a process that evaluates the alerts serves this gauge. Without one, the first two rules never fire.
+        expr: absent(bothends_alerts_unsent)
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "No process reports backlog and dead letters"
+          summary: "No process reports the alerts of bothends"
           description: "Start `bothends metrics --port 9464`, and let Prometheus scrape it."
       - alert: BothendsLogRetained
         expr: max by (outbox) (bothends_outbox_retained_bytes) > 512 * 1024^2

@@ -20,8 +20,9 @@ because they read `bothends_alerts_firing`. So the bothends settings decide the 
 and have the labels `kind` and `where`. Alerts about a consumer also have the labels `consumer`, `owner` and `runbook`, which
 you can use for routing in Alertmanager.
 
-Four more rules report that no process serves the gauges, that a replication slot retains more than 512 MiB, that a process is
-stuck, and that a child process keeps restarting.
+Four more rules report that no process serves the alerts, that a replication slot retains more than 512 MiB, that a process is
+stuck, and that a child process keeps restarting. Mutes do not apply to these four. The output of `bothends metrics` without
+`--port` has no alerts, so Prometheus must scrape `bothends metrics --port` or the dashboard.
 
 A [missing event](../how-to/lost-events.md) raises an alert at once. `bothends_events_missing` exists only for consumers that
 have received a manifest, so an absent series means that losses are unknown, not that there are none.

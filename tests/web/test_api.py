@@ -86,6 +86,7 @@ def test_every_act_names_its_operator_and_a_second_press_changes_nothing(shop: S
 @one_store
 def test_the_dashboards_metrics_have_the_alerts_that_the_prometheus_rules_read(shop: Shop) -> None:
     assert f'bothends_alerts_firing{{kind="old_dead_letter",where="{STOCK}"}} 1.0' in shop.client().get("/metrics").text
+    assert "bothends_alerts_unsent 0.0" in shop.client().get("/metrics").text
 
 
 @one_store

@@ -78,7 +78,7 @@ class DatabaseMetrics:
         if with_alerts:
             with self._lock:
                 self._watch.look(numbers)
-                values = {**values, **self._watch.gauges()}
+                values = {**values, ("alerts_unsent",): [0], **self._watch.gauges()}
         return text(values)
 
     def numbers(self) -> AppStatus:

@@ -47,7 +47,7 @@ HEALTHY = dict.fromkeys(METRICS.keys() - {"alerts_firing"}, 0) | dict.fromkeys(
     ("database_up", "broker_up", "relays_alive", "consumer_info", "consumer_alive", "process_live"), 1
 )
 TROUBLE = {
-    "GaugesMissing": {"database_up": "_"},
+    "GaugesMissing": {"alerts_unsent": "_"},
     "Critical": {"alerts_firing": 1},
     "LogRetained": {"outbox_retained_bytes": 10**9},
     "LoopStuck": {"process_live": 0},
