@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 import pytest
 
 from bothends import Service
-from bothends.admin import mutes, status
+from bothends.admin import health, mutes, status
 from bothends.admin.console import AdminSession
 from bothends.admin.problems import ProblemWatch, alert_id
 from bothends.brokers import open_broker
@@ -39,7 +39,8 @@ class Operator:
         return [finding.kind for finding in self.found.findings], changes
 
     def mute(self, kind, where=STOCK, until="1h", actor=ANNA):
-        target = mutes.target(self.console, self.read(), [], kind, where)
+        numbers = self.read()
+        target = mutes.target(self.console, numbers, health.findings(numbers, status_hooks()), kind, where)
         return mutes.mute(target, mutes.until_of(target, until), actor)
 
     def unmute(self, kind, where=STOCK):
@@ -97,6 +98,32 @@ def test_muted_dead_letters_raise_none_of_their_alerts(operator, shelf):
     operator.mute("dead_letters")
     assert operator.look() == ([], [f"muted {STOCK}/old_dead_letter"])
     assert [problem["kind"] for problem in operator.found.muted[0]["problems"]] == ["dead_letters"]
+
+
+def test_a_new_cause_raises_its_alert_while_the_known_cause_stays_muted(operator, shelf):
+    shelf.letter("m1", fingerprint="aa", age_s=4_000)
+    operator.mute("dead_letters")
+    shelf.letter("m2", fingerprint="bb")
+    assert operator.look() == (["dead_letters"], [f"firing {STOCK}/new_cause/bb"])
+
+
+def test_a_mute_of_one_failing_type_does_not_hide_another(operator, shelf):
+    def fail(id_, type_):
+        shelf.parked(id_, id_.encode())
+        shelf.sql(
+            "update {s}.parked set type = :type, attempts = 1, reason = 'handler_error', error = 'KeyError', history = '[]', "
+            "parked_at = {ago:age_s} where id = :id",
+            type=type_,
+            age_s=1_000.0,
+            id=id_,
+        )
+
+    fail("m1", "newsletter")
+    operator.mute("failing")
+    fail("m2", "newsletter")
+    assert operator.look()[0] == []
+    fail("m3", "receipt")
+    assert operator.look()[0] == ["failing"]
 
 
 def test_each_change_is_audited_once(operator, shelf):

@@ -1,5 +1,7 @@
 """``mute`` and ``unmute``, and how ``health`` shows a muted problem."""
 
+import pytest
+
 from tests.cli.conftest import SHOP
 
 NOTE = ("--until", "2h", "--reason", "ticket 7", "--by", "anna", "--yes")
@@ -33,3 +35,28 @@ def test_a_database_that_cannot_be_read_is_muted_in_another_one(bothends, shelf,
 def test_without_a_database_nothing_is_muted(bothends):
     bothends("mute", "tables", "inventory", *NOTE, status=2)
     assert "schema apply" in bothends.err
+
+
+def test_a_mute_of_known_dead_letters_does_not_hide_a_new_cause(bothends, shelf):
+    bothends("topics", "create")
+    shelf.letter("m1", fingerprint="aa")
+    bothends("mute", "dead_letters", "stock", *NOTE)
+    shelf.letter("m2", fingerprint="aa")
+    assert bothends("health") == "healthy\n"
+    shelf.letter("m3", fingerprint="bb")
+    assert "3 dead letters of 2 causes" in bothends("health", status=1)
+    bothends("mute", "dead_letters", "stock", *NOTE)
+    assert bothends.json("health")["muted"][0]["only"] == ["aa", "bb"]
+
+
+@pytest.mark.filterwarnings("ignore:.*Retry")
+def test_status_shows_a_muted_warning_as_health_does(bothends, shelf, project):
+    (project / "shop.py").write_text(SHOP.replace("Retry(", 'Retry(mode="block", '))
+    bothends("topics", "create")
+    assert [warning["kind"] for warning in bothends.json("status")["warnings"]] == ["retry_mode_ignored"]
+    bothends("mute", "retry_mode_ignored", "stock", *NOTE)
+    for command in ("health", "status"):
+        answer = bothends.json(command)
+        assert (answer["warnings"], answer["muted"][0]["problems"][0]["kind"]) == ([], "retry_mode_ignored")
+        bothends(command)
+        assert "retry_mode_ignored is muted until" in bothends.err

@@ -115,6 +115,7 @@ def of_outbox(name: str, status: OutboxNumbers) -> list[HealthProblem]:
                 f"positions {lost['after']} and {lost['until']}, before {lost['at']}, may not have been published",
                 f"{consequences.ADD_AGAIN}; this finding is reported for seven days",
                 where=name,
+                parts=(f"{lost['slot']} {lost['at']}",),
             )
         )
     results += _of_topics(name, status)
@@ -129,9 +130,8 @@ def _of_topics(name: str, status: OutboxNumbers) -> list[HealthProblem]:
             reason = _reason_of([topic["topic"]], status["relays"])
             why = f"does not accept events: {reason}" if reason else "is missing or has no leader, or access to it is denied"
             fix = "`bothends doctor` finds unreachable brokers and missing topics; `bothends topics create` adds topics"
-            results.append(
-                HealthProblem("topic_unavailable", f"topic {topic['topic']} {why}", fix, topic["oldest_age_s"], where=name)
-            )
+            what, parts = f"topic {topic['topic']} {why}", (topic["topic"],)
+            results.append(HealthProblem("topic_unavailable", what, fix, topic["oldest_age_s"], where=name, parts=parts))
         if topic["dead"]:
             results.append(
                 HealthProblem(
@@ -139,6 +139,7 @@ def _of_topics(name: str, status: OutboxNumbers) -> list[HealthProblem]:
                     f"{amount(topic['dead'], 'dead event')} of topic {topic['topic']}",
                     "`bothends dead list --outbox`",
                     where=name,
+                    parts=(topic["topic"],),
                 )
             )
     return results
@@ -164,6 +165,7 @@ def _of_celery_calls(name: str, status: OutboxNumbers) -> list[HealthProblem]:
             f"retries automatically{way_out}",
             max(topic["oldest_age_s"] or 0.0 for topic in held),
             where=name,
+            parts=(CELERY_TOPICS,),
         )
     ]
 
@@ -354,6 +356,7 @@ def _topics_lost(name: str, status: ConsumerStatus) -> list[HealthProblem]:
                 f"{_repair_of_loss(name, status)}; this finding is reported for seven days"
                 + (", or until all events are verified" if status.get("verified") else ""),
                 where=name,
+                parts=(f"{lost['topic']} {lost['at']}",),
             )
         )
     return results
@@ -395,6 +398,7 @@ def dead_letters(name: str, status: ConsumerStatus) -> list[HealthProblem]:
                 f"`bothends dead list --group fingerprint --consumer {name}`",
                 status["oldest_dead_age_s"],
                 where=name,
+                parts=tuple(cause["fingerprint"] for cause in status["causes"] if not cause["on_hold"]),
             )
         )
     return results

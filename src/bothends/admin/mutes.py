@@ -4,7 +4,7 @@ Not every place has a database, and a place's own database may be the problem. S
 databases that can be reached, and any one copy is enough.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import NamedTuple
@@ -13,6 +13,7 @@ from bothends.admin import causes
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.problem_kinds import KINDS
 from bothends.admin.status_types import BaseStatus, Finding, Mute
+from bothends.admin.troubles import as_finding
 from bothends.base.config.settings import EXAMPLES, seconds_of
 from bothends.engine.repairs.audit import AuditActor, audit
 from bothends.engine.repairs.errors import OperatorCommandRefused
@@ -21,6 +22,7 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import cause_rows, mute_rows
 from bothends.stores.operations.mute_rows import StoredMute
 from bothends.stores.steps import Steps
+from bothends.stores.troubles import HealthProblem
 
 _DAYS_MAX = 366
 
@@ -29,7 +31,14 @@ def active(admin: AdminSteps) -> Steps[list[Mute]]:
     """Returns the mutes in one database that have not expired."""
     stored, _ = yield from mute_rows.read(admin)
     return [
-        {"kind": mute.kind, "where": mute.where, "until": _moment(mute.until_s), "by": mute.by, "note": mute.note}
+        {
+            "kind": mute.kind,
+            "where": mute.where,
+            "until": _moment(mute.until_s),
+            "by": mute.by,
+            "note": mute.note,
+            "only": mute.only,
+        }
         for mute in stored
     ]
 
@@ -40,10 +49,12 @@ def merged(mutes: Iterable[Mute]) -> list[Mute]:
 
 
 class MuteTarget(NamedTuple):
-    """The kind and place of a mute, the databases that store it, and the services whose databases cannot be read."""
+    """The kind and place of a mute, the present parts of their problems, the databases that store the mute, and the services
+    whose databases cannot be read."""
 
     kind: str
     where: str
+    parts: list[str]
     databases: list[AdminDatabase]
     away: list[str]
 
@@ -51,7 +62,7 @@ class MuteTarget(NamedTuple):
         return f"the database of {', '.join(self.away)} cannot be read, so the mutes that it stores stay as they are"
 
 
-def target(console: AdminSession, numbers: BaseStatus, findings: Iterable[Finding], kind: str, where: str) -> MuteTarget:
+def target(console: AdminSession, numbers: BaseStatus, findings: Sequence[HealthProblem], kind: str, where: str) -> MuteTarget:
     """Checks an operator's ``kind`` and ``where`` against a reading of the whole application and its ``findings``. ``where``
     may be a consumer's short name.
 
@@ -66,7 +77,7 @@ def target(console: AdminSession, numbers: BaseStatus, findings: Iterable[Findin
             errors[service.name] = error
     if not databases:
         raise errors[services[0].name]
-    present: list[Finding | Mute] = [*findings, *numbers["warnings"], *numbers["mutes"]]
+    present: list[Finding | Mute] = [*map(as_finding, findings), *numbers["warnings"], *numbers["mutes"]]
     if kind not in {known.name for known in KINDS} | {problem["kind"] for problem in present}:
         raise ConfigError(f"there is no kind of problem {kind[:100]!r}; `bothends health --json` shows each problem's kind")
     places = {problem["where"] for problem in present} | set(map(console.app.full_name, console.app.declared()))
@@ -74,7 +85,8 @@ def target(console: AdminSession, numbers: BaseStatus, findings: Iterable[Findin
     matches = [where] if where in places else sorted(place for place in places if place.endswith(f".{where}"))
     if len(matches) != 1:
         raise ConfigError(f"{where[:100]!r} does not name one place; use one of: {', '.join((matches or sorted(places))[:50])}")
-    return MuteTarget(kind, matches[0], list(dict.fromkeys(databases)), list(errors))
+    parts = {part for found in findings if (found.kind, found.where) == (kind, matches[0]) for part in found.all_parts()}
+    return MuteTarget(kind, matches[0], sorted(parts), list(dict.fromkeys(databases)), list(errors))
 
 
 def until_of(target: MuteTarget, text: str) -> datetime:
@@ -90,14 +102,14 @@ def until_of(target: MuteTarget, text: str) -> datetime:
 
 
 def mute(target: MuteTarget, until: datetime, actor: AuditActor) -> bool:
-    """Mutes the present and future problems of one kind and place. The actor's reason becomes the mute's note. Returns False if
-    the same mute exists.
+    """Mutes the problems of one kind and place. If they have parts now, such as the causes of dead letters, the mute covers
+    no other part. The actor's reason becomes the mute's note. Returns False if the same mute exists.
 
     Raises ConfigError without a note or an end within a year.
     """
     if not actor.reason.strip():
         raise ConfigError("a mute needs a note; state why this problem can wait")
-    wanted = StoredMute(target.kind, target.where, until.timestamp(), actor.by, actor.reason)
+    wanted = StoredMute(target.kind, target.where, until.timestamp(), actor.by, actor.reason, target.parts)
     changed = [database.transact(partial(_save, database.store.admin, wanted, actor)) for database in target.databases]
     return any(changed)
 

@@ -142,7 +142,11 @@ class ProblemWatch:
 
 
 def _mute_of(problem: HealthProblem, muted: Mapping[tuple[str, str], MuteWithProblems]) -> MuteWithProblems | None:
-    return muted.get((problem.kind, problem.where)) or muted.get((kind_of(problem.kind).part_of, problem.where))
+    """Returns the mute that covers a problem with all its parts."""
+    for kind in (problem.kind, kind_of(problem.kind).part_of):
+        if (mute := muted.get((kind, problem.where))) and (not mute["only"] or problem.all_parts() <= set(mute["only"])):
+            return mute
+    return None
 
 
 def _is_known(problem: HealthProblem, numbers: AppStatus) -> bool:
@@ -158,7 +162,11 @@ def _of_dead_letters(consumer: ConsumerStatus, settings: Settings) -> Iterator[H
     """Yields the alerts about dead letters that are not on hold: one if the oldest is too old, and one for each cause."""
     for finding in health.dead_letters(consumer["consumer"], consumer):
         if (age_s := finding.since_s or 0) >= settings.alert_dead_age_s:
-            yield finding._replace(kind="old_dead_letter", what=f"{finding.what}, the oldest {age_s / 60:.0f} min old")
+            what = f"{finding.what}, the oldest {age_s / 60:.0f} min old"
+            old = [cause["fingerprint"] for cause in consumer["causes"] if cause["oldest_age_s"] >= settings.alert_dead_age_s]
+            yield finding._replace(
+                kind="old_dead_letter", what=what, parts=tuple(part for part in finding.parts if part in old)
+            )
     for cause in consumer["causes"]:
         if not cause["on_hold"]:
             task = "" if cause["name"] == cause["type"] else f" in {cause['name']}"

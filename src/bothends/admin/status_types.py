@@ -336,13 +336,15 @@ class LoopStatus(TypedDict):
 
 
 class Mute(TypedDict):
-    """An operator's decision that the problems of one `kind` at `where` can wait `until` a time."""
+    """An operator's decision that the problems of one `kind` at `where` can wait `until` a time. If `only` is not empty,
+    the mute covers only the event types, causes or topics that it lists."""
 
     kind: str
     where: str
     until: str
     by: str
     note: str
+    only: list[str]
 
 
 class MuteWithProblems(Mute):

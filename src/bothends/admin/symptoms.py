@@ -65,7 +65,8 @@ def failing(consumer: ConsumerNumbers) -> list[HealthProblem]:
         f"`bothends keys list --group fingerprint --consumer {name}` shows the errors; once the cause is fixed, "
         f"`bothends keys retry --all --consumer {name}` retries the messages without waiting"
     )
-    return [HealthProblem("failing", what, fix, max(entry["oldest_age_s"] for entry in types))]
+    since_s = max(entry["oldest_age_s"] for entry in types)
+    return [HealthProblem("failing", what, fix, since_s, parts=tuple(entry["name"] for entry in types))]
 
 
 def late(consumer: ConsumerStatus, settings: Settings, history: StatusHistory) -> list[HealthProblem]:

@@ -8,7 +8,6 @@ from bothends.admin import mutes
 from bothends.admin.console import AdminSession, actor, console
 from bothends.admin.health import findings
 from bothends.admin.status import read
-from bothends.admin.troubles import as_finding
 from bothends.cli.options import AppOption, By, Json, Reason, Yes
 from bothends.cli.output import as_json, ask, note, say
 from bothends.features.wiring import status_hooks
@@ -65,7 +64,7 @@ def unmute(
 
 def _target(app_console: AdminSession, kind: str, where: str) -> mutes.MuteTarget:
     numbers = read(app_console, None, status_hooks())
-    target = mutes.target(app_console, numbers, map(as_finding, findings(numbers, status_hooks())), kind, where)
+    target = mutes.target(app_console, numbers, findings(numbers, status_hooks()), kind, where)
     if target.away:
         note(target.describe_away())
     return target

@@ -9,7 +9,7 @@ from datetime import datetime
 import typer
 
 from bothends.admin.console import console
-from bothends.admin.problems import ProblemWatch
+from bothends.admin.problems import ProblemList, ProblemWatch
 from bothends.admin.running import longest_first, runs, which
 from bothends.admin.status import read
 from bothends.admin.status_types import AppStatus, ConsumerStatus, JobStatus, OutboxStatus, Run
@@ -46,8 +46,9 @@ def status(app: AppArgument = None, app_option: AppOption = None, service: Servi
     with console(app or app_option) as app_console:
         numbers = read(app_console, service, status_hooks())
         keeps = any(declared.outbox_keep is not None for declared in app_console.app.services)
+    found = ProblemWatch(app_console.app, status_hooks(), service).look(numbers)
     if json:
-        as_json(json_fields.of_status(dict(numbers)))
+        as_json(json_fields.of_status({**numbers, "warnings": list(map(as_finding, found.warnings)), "muted": found.muted}))
         return
     for outbox in numbers["outboxes"]:
         if "error" in outbox:
@@ -55,7 +56,6 @@ def status(app: AppArgument = None, app_option: AppOption = None, service: Servi
         else:
             _print_outbox(outbox)
     say()
-    found = ProblemWatch(app_console.app, status_hooks(), service).look(numbers)
     _print_consumers(numbers, found.findings, app or app_option)
     for consumer in numbers["consumers"]:
         _print_details(consumer)
@@ -66,7 +66,7 @@ def status(app: AppArgument = None, app_option: AppOption = None, service: Servi
     for problem in numbers["problems"]:
         if problem not in already_printed:
             say(problem)
-    _note_warnings(found.warnings, app or app_option)
+    _note_warnings_and_mutes(found, app or app_option)
 
 
 def _print_outbox(outbox: OutboxStatus) -> None:
@@ -226,9 +226,12 @@ def _print_verified(consumers: list[ConsumerStatus], *, keeps: bool) -> None:
             echo(f"{consumer['consumer']} does not verify {why}")
 
 
-def _note_warnings(warnings: Sequence[HealthProblem], app: str | None) -> None:
-    for warning in warnings:
+def _note_warnings_and_mutes(found: ProblemList, app: str | None) -> None:
+    for warning in found.warnings:
         note(f"{warning.where}: {warning.what}; {copyable(warning.fix, app)}")
+    for mute in found.muted:
+        hidden = "; ".join(problem["what"] for problem in mute["problems"]) or "it hides nothing at present"
+        note(f"{mute['where']}: {mute['kind']} is muted until {mute['until']} by {mute['by']} ({mute['note']}): {hidden}")
 
 
 def _first_names(names: list[str], if_more: str = "") -> str:
@@ -308,10 +311,7 @@ def health(app: AppArgument = None, app_option: AppOption = None, service: Servi
             )
         if not problems:
             say("healthy")
-        _note_warnings(found.warnings, app or app_option)
-        for mute in found.muted:
-            hidden = "; ".join(problem["what"] for problem in mute["problems"]) or "no such problem at present"
-            note(f"{mute['where']}: {mute['kind']} is muted until {mute['until']} by {mute['by']} ({mute['note']}): {hidden}")
+        _note_warnings_and_mutes(found, app or app_option)
     raise typer.Exit(1 if problems else 0)
 
 

@@ -50,6 +50,11 @@ class HealthProblem(NamedTuple):
     runbook: str = ""
     after_s: float | None = None
     """If set, the problem counts only after repeated readings have shown it for this many seconds. It then alerts at once."""
+    parts: tuple[str, ...] = ()
+    """What the problem consists of, such as the event types that fail. A mute does not cover a part that is added later."""
+
+    def all_parts(self) -> set[str]:
+        return {self.subject, *self.parts} - {""}
 
 
 class StoredHealthProblem(NamedTuple):

@@ -4,7 +4,8 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from bothends.admin import mutes
+from bothends.admin import health, mutes, status
+from bothends.features.wiring import status_hooks
 from bothends.web import inputs
 from bothends.web.acts import OperatorActionResult
 from bothends.web.backend import DashboardRequestContext
@@ -39,8 +40,8 @@ def unmute(visit: DashboardRequestContext, asked: MuteAct) -> OperatorActionResu
 
 
 def _target(visit: DashboardRequestContext, asked: MuteName) -> mutes.MuteTarget:
-    numbers = visit.status()
-    return mutes.target(visit.console, numbers, numbers["findings"], asked.kind, asked.where)
+    numbers = status.read(visit.console, None, status_hooks())
+    return mutes.target(visit.console, numbers, health.findings(numbers, status_hooks()), asked.kind, asked.where)
 
 
 def _result(target: mutes.MuteTarget, state: str, *, changed: bool) -> OperatorActionResult:

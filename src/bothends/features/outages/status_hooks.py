@@ -29,7 +29,8 @@ class OutageStatusHooks(StatusHooks):
                 fix = "check whether that system is up; the error is in the workers' log, and "
                 fix += f"`bothends keys list --consumer {name}` shows what is waiting"
                 fix += f". `bothends consumers resume {name}` retries immediately" if outage["state"] == "probing" else ""
-                problems.append(HealthProblem("system_unavailable", describe_outage(outage), fix, outage["age_s"]))
+                what, parts = describe_outage(outage), (outage["system"],)
+                problems.append(HealthProblem("system_unavailable", what, fix, outage["age_s"], parts=parts))
         return problems
 
     def gauges(self, consumer: ConsumerStatus) -> dict[Series, float]:

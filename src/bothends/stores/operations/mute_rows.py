@@ -19,13 +19,15 @@ class StoredMute(NamedTuple):
     until_s: float
     by: str
     note: str
+    only: list[str]
+    """The parts of the problems that the mute covers. If there are none, it covers all."""
 
 
 def read(texts: SqlBuilder) -> Steps[tuple[list[StoredMute], list[StoredMute]]]:
     """Returns the mutes that apply now, and those that have expired by the database's clock."""
     active, expired = list[StoredMute](), list[StoredMute]()
     for row in (yield from dated_rows.read(texts, meta.MUTE, ROWS_MAX)):
-        mute = StoredMute(*row.fields[:5])
+        mute = StoredMute(*row.fields[:6])
         (active if mute.until_s > row.at_s + row.age_s else expired).append(mute)
     return active, expired
 
