@@ -126,6 +126,18 @@ def test_a_mute_of_one_failing_type_does_not_hide_another(operator, shelf):
     assert operator.look()[0] == ["failing"]
 
 
+def test_applications_that_share_a_database_do_not_share_their_mutes(operator, shelf):
+    shelf.letter()
+    with closing(AdminSession(of(Service("payroll", database=shelf.store.url, broker="memory://")))) as console:
+        stranger = Operator(console)
+        shelf.sql("update {s}.consumers set seen_at = {ago:day_s}", day_s=86_400)
+        assert stranger.mute("dead_letters")  # It knows the place from the warning left_behind.
+        assert operator.look()[0] == ["dead_letters"]
+        operator.mute("dead_letters", until="2h")
+        assert [stranger.unmute("dead_letters") for _ in range(2)] == [True, False]
+        assert (stranger.read()["mutes"], operator.look()[0]) == ([], [])
+
+
 def test_each_change_is_audited_once(operator, shelf):
     until = f"{datetime.fromtimestamp(float(shelf.one('select {unix}')) + 3 * 86_400, UTC):%Y-%m-%d}"
     assert [operator.mute("no_relay", "outbox inventory", until) for _ in range(2)] == [True, False]

@@ -230,7 +230,7 @@ def test_messages_of_another_application_in_the_database_are_out_of_reach(shop: 
     shop.delayed(-3, "secret", b"k1", source="payroll")
     shop.values["event_id"] = "secret"
     before = shop.tables()
-    for route in (route for route in ROUTES if not route.path.endswith("/limits/set")):  # that limit is this application's
+    for route in (route for route in ROUTES if not route.path.endswith(("/limits/set", "mute"))):  # this application's own
         assert "eve@" not in shop.send(shop.client(), route).text, route.path
     assert shop.tables() == before
     found = {one["id"] for one in shop.client().get("/api/message?q=k1").json()["events"]}
@@ -333,6 +333,7 @@ def test_one_jump_is_no_trend_and_old_numbers_are_forgotten() -> None:
     history = StatusHistory()
     for now_s in range(2000):
         consumer = {"consumer": STOCK, "lag": 500 * (now_s > 1950), "parked": 0, "parked_keys": 0, "dead": 0}
+        consumer |= {"waiting": 0, "due": 0, "oldest_wait_s": None}
         history.add(now_s, {"outboxes": [], "consumers": [consumer]})
     assert (history.growth_per_s("lag", STOCK), history.curve("lag")[0]) == (None, (900, 0))
 

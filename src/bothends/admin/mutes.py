@@ -27,8 +27,8 @@ from bothends.stores.troubles import HealthProblem
 _DAYS_MAX = 366
 
 
-def active(admin: AdminSteps) -> Steps[list[Mute]]:
-    """Returns the mutes in one database that have not expired."""
+def active(admin: AdminSteps, services: Sequence[str]) -> Steps[list[Mute]]:
+    """Returns the mutes in one database that have not expired, and belong to the application with these services."""
     stored, _ = yield from mute_rows.read(admin)
     return [
         {
@@ -40,6 +40,7 @@ def active(admin: AdminSteps) -> Steps[list[Mute]]:
             "only": mute.only,
         }
         for mute in stored
+        if mute.is_of(services)
     ]
 
 
@@ -49,13 +50,14 @@ def merged(mutes: Iterable[Mute]) -> list[Mute]:
 
 
 class MuteTarget(NamedTuple):
-    """The kind and place of a mute, the present parts of their problems, the databases that store the mute, and the services
-    whose databases cannot be read."""
+    """The kind and place of a mute, the present parts of their problems, the databases that store the mute, all services, and
+    those whose databases cannot be read."""
 
     kind: str
     where: str
     parts: list[str]
     databases: list[AdminDatabase]
+    services: list[str]
     away: list[str]
 
     def describe_away(self) -> str:
@@ -86,7 +88,8 @@ def target(console: AdminSession, numbers: BaseStatus, findings: Sequence[Health
     if len(matches) != 1:
         raise ConfigError(f"{where[:100]!r} does not name one place; use one of: {', '.join((matches or sorted(places))[:50])}")
     parts = {part for found in findings if (found.kind, found.where) == (kind, matches[0]) for part in found.all_parts()}
-    return MuteTarget(kind, matches[0], sorted(parts), list(dict.fromkeys(databases)), list(errors))
+    names = sorted(service.name for service in services)
+    return MuteTarget(kind, matches[0], sorted(parts), list(dict.fromkeys(databases)), names, list(errors))
 
 
 def until_of(target: MuteTarget, text: str) -> datetime:
@@ -109,7 +112,7 @@ def mute(target: MuteTarget, until: datetime, actor: AuditActor) -> bool:
     """
     if not actor.reason.strip():
         raise ConfigError("a mute needs a note; state why this problem can wait")
-    wanted = StoredMute(target.kind, target.where, until.timestamp(), actor.by, actor.reason, target.parts)
+    wanted = StoredMute(target.kind, target.where, until.timestamp(), actor.by, actor.reason, target.parts, target.services)
     changed = [database.transact(partial(_save, database.store.admin, wanted, actor)) for database in target.databases]
     return any(changed)
 
@@ -126,9 +129,10 @@ def _save(admin: AdminSteps, wanted: StoredMute, actor: AuditActor) -> Steps[boo
     stored, expired = yield from mute_rows.read(admin)
     if wanted in stored:
         return False
-    if sum((mute.kind, mute.where) != (wanted.kind, wanted.where) for mute in stored) >= mute_rows.ROWS_MAX:
+    replaced = _matching(stored, wanted)
+    if len(stored) - len(replaced) >= mute_rows.ROWS_MAX:
         raise OperatorCommandRefused(f"{mute_rows.ROWS_MAX:,} mutes exist already; end some with `bothends unmute`")
-    for old in expired:
+    for old in expired + replaced:
         yield from mute_rows.delete(admin, old)
     yield from mute_rows.save(admin, wanted)
     yield from audit(admin, actor, "mute", wanted.where, {"kind": wanted.kind, "until": _moment(wanted.until_s)})
@@ -137,12 +141,14 @@ def _save(admin: AdminSteps, wanted: StoredMute, actor: AuditActor) -> Steps[boo
 
 def _end(admin: AdminSteps, target: MuteTarget, actor: AuditActor) -> Steps[bool]:
     stored, _ = yield from mute_rows.read(admin)
-    for old in stored:
-        if (old.kind, old.where) == (target.kind, target.where):
-            yield from mute_rows.delete(admin, old)
-            yield from audit(admin, actor, "unmute", old.where, {"kind": old.kind})
-            return True
-    return False
+    for old in (ended := _matching(stored, target)):
+        yield from mute_rows.delete(admin, old)
+        yield from audit(admin, actor, "unmute", old.where, {"kind": old.kind})
+    return bool(ended)
+
+
+def _matching(stored: Iterable[StoredMute], like: StoredMute | MuteTarget) -> list[StoredMute]:
+    return [mute for mute in stored if (mute.kind, mute.where) == (like.kind, like.where) and mute.is_of(like.services)]
 
 
 def _moment(unix_s: float) -> str:

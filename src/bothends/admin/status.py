@@ -153,7 +153,7 @@ class _AppStatusBuilder:
         namesakes, strangers = _find_left_behind(self._console, database, self._chosen)
         self._left_behind += namesakes
         self._warnings += strangers
-        self._mutes += database.ask(mutes.active(database.store.admin))
+        self._mutes += database.ask(mutes.active(database.store.admin, [one.name for one in self._console.app.services]))
         return {"name": service.name, "database": mask(database.store.url), **outbox}
 
     def _add_warnings(self, service: Service, database: AdminDatabase, *, with_outbox: bool) -> None:

@@ -26,7 +26,7 @@ def _array_starting_with(*types: Any) -> type:
 _REPORTS = {
     meta.TROUBLE: _array_starting_with(str, str, str, str, str),
     meta.WARNING: _array_starting_with(str, str, str, str),
-    meta.MUTE: _array_starting_with(str, str, meta.Seconds, str, str, list[str]),
+    meta.MUTE: _array_starting_with(str, str, meta.Seconds, str, str, list[str], list[str]),
     meta.HANDLES: _array_starting_with(list[str], bool, float),
     meta.FETCHED: _array_starting_with(str, float, float | None),
     meta.RECEIPT: _array_starting_with(tuple[str, str, int, str, int], bool),
