@@ -6,6 +6,8 @@ import sys
 import pytest
 
 from bothends import running
+from bothends.core.consuming import history_with
+from bothends.core.retry_causes import RetryCause, history_with_cause
 from bothends.service.application import load
 from bothends.stores import open_store
 from tests.admin.conftest import store as store
@@ -147,3 +149,14 @@ def test_options_that_contradict_each_other_change_nothing(bothends, shelf, line
     fail(shelf, b"k1")
     bothends("keys", *line.split(), status=2)
     assert shelf.key_state() == ("retrying", False)
+
+
+def test_a_fingerprint_selects_only_by_the_latest_failure(bothends, rows):
+    history = "[]"
+    for attempt, fingerprint in enumerate(("aaaa", "bbbb"), 1):
+        history = history_with(history, at="2026-03-01T00:00:00.000Z", attempt=attempt, error="short", trace="")
+        history = history_with_cause(history, RetryCause(fingerprint))
+    fail(rows, b"k1")
+    rows.sql("update {s}.parked set history = :history", history=history)
+    assert bothends.json("keys", "retry", "--all", "--fingerprint", "aaaa", "--yes")["retried"] == 0
+    assert bothends.json("keys", "retry", "--all", "--fingerprint", "bbbb", "--yes")["retried"] == 1

@@ -27,8 +27,10 @@ class RetryCause(NamedTuple):
 
 
 def history_with_cause(history: str, cause: RetryCause) -> str:
-    """Returns the failure history (JSON) with ``cause`` in its last entry."""
+    """Returns the failure history (JSON) with ``cause`` in its last entry. Removes the causes of earlier entries, which
+    ``patterns`` would match too if the last entry is short."""
     *earlier, last = json.loads(history)
+    earlier = [{name: value for name, value in entry.items() if name not in ("fingerprint", "by")} for entry in earlier]
     fields = {"fingerprint": cause.fingerprint} | ({} if cause.value is None else {"by": cause.value})
     return json.dumps([*earlier, last | fields], ensure_ascii=False)
 
