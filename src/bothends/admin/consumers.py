@@ -155,7 +155,7 @@ def repeats_after_forget(console: AdminSession, service: Service, name: str, row
     if console.has_positions(service):
         return (
             f"{returns} it has an empty inbox, and handles the events that its topics retain a second time; to prevent that, "
-            "declare it with a start= after the last event that it has handled"
+            "declare it with start= set to the time at which it stopped, which skips every earlier event, handled or not"
         )
     return f"{returns} it misses the events that were published in between, and handles any resent event a second time"
 
