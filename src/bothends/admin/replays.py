@@ -13,14 +13,18 @@ from typing import NamedTuple, TypeVar
 
 from bothends.admin import resets
 from bothends.admin.console import AdminDatabase
+from bothends.admin.replay_losses import Name, find_gone
 from bothends.admin.resets import OffsetResetPreview, PartitionOffsetChange
 from bothends.brokers.contract import Broker, KeepsUnreadRecords, StartAt
+from bothends.core import consequences
+from bothends.core.display import amount
+from bothends.core.times import rfc3339
 from bothends.engine.handling.transactions.delivery import Delivery, read_envelope
 from bothends.engine.repairs.audit import AuditActor, audit
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.engine.repairs.topic_records import has_unread, pages
 from bothends.errors import ConfigError
-from bothends.message import RecordPosition
+from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
 from bothends.service.first_release import as_carried
 from bothends.stores import coverage
@@ -32,8 +36,9 @@ from bothends.stores.operations.replay_rows import EditedEvent, StoredReplay
 from bothends.stores.steps import Steps
 
 _VERSIONS_AT_ONCE = 5_000
+_BEFORE_START = 10_000
+"""How many records before the start of a replay are searched, in each partition, for events that were published twice."""
 T = TypeVar("T")
-Name = tuple[str, str]
 
 
 class _ReplayedPage(NamedTuple):
@@ -44,6 +49,14 @@ class _ReplayedPage(NamedTuple):
     """Those that have a handler, and are meant for this consumer."""
     runnable: list[Name]
     """The events of ``handled`` that have no inbox row, or one that the replay deletes."""
+
+
+class ReplayRisks(NamedTuple):
+    """How the result of a replay can differ from that of a first run."""
+
+    gone: int
+    """The number of handled events that the broker no longer has, at least."""
+    warnings: list[str]
 
 
 def unfinished(admin: AdminSteps, consumer: StoredConsumer) -> Steps[str | None]:
@@ -116,11 +129,55 @@ class ConsumerReplay:
         """Every partition, with the offset from which it is replayed."""
         database.ask(self._check_database())
 
-    @property
-    def trimmed(self) -> list[PartitionOffsetChange]:
-        """The partitions that have lost records, and whose remaining records are all replayed. Only the topic's retention time
-        shows that the lost ones were older than the start."""
-        return [move for move in self.partitions if _begins_at_a_loss(move)]
+    def risks(self, advance: Callable[[int], object]) -> ReplayRisks:
+        """Searches the broker for the events that the consumer has handled, and calls ``advance`` with each number of records
+        that it has read. Raises OperatorCommandRefused if a replay of all events would lack one."""
+        covered = self._database.ask(coverage.answered(self._admin, self._consumer.id))
+        since_s = 0.0 if self._since is None else max(0.0, self._since.timestamp())
+        most = resets.LOOKED_AT_MAX
+        handled = self._database.ask(replay_rows.oldest_processed(self._admin, self._consumer.id, since_s, most))
+
+        def names_in(records: list[Record]) -> list[Name]:
+            advance(len(records))
+            return [delivery.name for delivery in self._decode(records)]
+
+        # Read the partitions after the inbox, because workers may be running.
+        gone = find_gone(self._broker, self._read_partitions(), handled, names_in)
+        if gone and self._since is None:
+            raise OperatorCommandRefused(
+                f"the broker no longer has {amount(len(gone), 'event')} that {self._consumer.name} has handled, such as "
+                f"{gone[0][1]!r}, so a replay would be incomplete: a topic was compacted, recreated, or removed from the "
+                "consumer; rebuild the data from its source, or give a time as --to to replay only the remaining events"
+            )
+        warnings = []
+        unproven = "bothends cannot tell whether the broker still has every event: "
+        if not self._declared.inbox:
+            warnings.append(f"{unproven}the consumer has no inbox")
+        elif covered.purged_until > since_s:
+            warnings.append(f"{unproven}the inbox rows from before {rfc3339(covered.purged_until)} have been purged")
+        elif len(handled) >= most:
+            warnings.append(f"{unproven}it has looked for only the oldest {most:,} events of the inbox")
+        return ReplayRisks(len(gone), warnings + self._describe_differences())
+
+    def _describe_differences(self) -> list[str]:
+        warnings = []
+        if trimmed := sum(map(_begins_at_a_loss, self.partitions)):
+            warnings.append(
+                f"older records have been removed from {amount(trimmed, 'partition')}; if a size limit or a person removed "
+                "them before they expired, the replay is incomplete"
+            )
+        if self._declared.sequenced:
+            warnings.append(
+                "the replay clears the versions that the consumer has reached; repeat `bothends keys advance` for each version "
+                f"that was skipped or erased, because later versions may wait for it ({consequences.ADVANCE})"
+            )
+        return [
+            *warnings,
+            "the replay does not change your tables first; if a handler adds to a total or inserts rows, remove the effects of "
+            "these events before you start the workers, or they are counted twice",
+            "the replay restores data that you have deleted, also for keys that `bothends erase` has erased, because their "
+            "events are still in the broker; repeat your deletions and erasures when the replay has ended",
+        ]
 
     def preview(self) -> OffsetResetPreview:
         """Counts what the workers will do with the records, of which it reads at most ``LOOKED_AT_MAX``."""
@@ -225,21 +282,36 @@ class ConsumerReplay:
         """Reads each partition up to its end, not up to the consumer's position: an interrupted command may have moved that,
         and a killed worker has handled records beyond it."""
         consumer = self._consumer
-        note = self._note
         names = {consumer.group, self._declared.name, *consumer.names, *self._declared.aliases}
         for lag, to in self.partitions:
+            before = pages(self._broker, lag.topic, lag.partition, lag.back(to, _BEFORE_START), to)
+            earlier = {
+                delivery.name for records in before for delivery in self._decode(records) if _is_handled(delivery, names)
+            }
             for records in pages(self._broker, lag.topic, lag.partition, to, lag.high):
-                deliveries = [read_envelope(self._declared, note.as_then(record) if note else record) for record in records]
+                deliveries = self._decode(records)
                 handled = [delivery for delivery in deliveries if _is_handled(delivery, names)]
                 named = [delivery for delivery in handled if delivery.message is not None]
                 rows = self._database.ask(self._database.store.inbox.known(consumer.id, [delivery.name for delivery in named]))
-                # A record that only shares an event's id must not take the place of that event.
+                # Neither a copy of an event from before the start, nor a record that only shares an event's id, may take the
+                # place of that event.
                 runnable = [
                     delivery.name
                     for delivery in named
-                    if (row := rows.get(delivery.name)) is None or (row.state == "p" and row.hash in (b"", delivery.hash))
+                    if (row := rows.get(delivery.name)) is None
+                    or (row.state == "p" and row.hash in (b"", delivery.hash) and not self._is_older(delivery, earlier))
                 ]
                 yield _ReplayedPage(deliveries, handled, runnable)
+
+    def _decode(self, records: list[Record]) -> list[Delivery]:
+        note = self._note
+        return [read_envelope(self._declared, note.as_then(record) if note else record) for record in records]
+
+    def _is_older(self, delivery: Delivery, earlier: set[Name]) -> bool:
+        """Returns whether the record is a copy of an event from before the start, of which ``earlier`` has the latest."""
+        resent = delivery.resent
+        is_resent = resent is not None and self._since is not None and resent.first < self._since.timestamp()
+        return is_resent or delivery.name in earlier
 
     # Transactions
 

@@ -79,7 +79,7 @@ def drop_(
         say(f"{count} left ({why}): {WHY_LEFT[why]}")
     if report.listed:
         table(("why", "key", "id", "type"), report.listed)
-    skip = ". To give up all of them, stop the workers and run `bothends consumers reset --to latest`"
+    skip = f". To give up all of them, stop the workers and run `bothends consumers reset {consumer} --to latest`"
     reset = skip if can_reset else ""
     say(f"messages that are still in the broker are not dropped: run this command again once workers have fetched them{reset}")
 
@@ -326,9 +326,16 @@ def _replay(
         database = app_console.database(service)
         row = database.ask(consumer_row(database.store.admin, name))
         replay = replays.ConsumerReplay(database, app_console.answering_broker(service), row, app_console.declared(name), start)
+        with progress("searching the broker", None) as advance:
+            risks = replay.risks(advance)
         effect = replay.preview()
         edited = replay.edited()
         summary = _replay_effect(effect) + _foreign_group(app_console, service, row)
+        if risks.gone:
+            summary += (
+                f". The broker no longer has {amount(risks.gone, 'event')} that the consumer has handled since that time, so "
+                "data that you delete may not be rebuilt"
+            )
         for event in edited:
             note(
                 f"{event.type} {event.id!r} succeeded only after dead letter {event.dead_letter} was edited; the replay reads "
@@ -336,11 +343,8 @@ def _replay(
             )
         if len(edited) == EDITED_MAX:
             note(f"only the first {EDITED_MAX} edited events are listed")
-        if replay.trimmed:
-            note(
-                f"older records have been removed from {amount(len(replay.trimmed), 'partition')}; if a size limit or a person "
-                "removed them before they expired, the replay is incomplete"
-            )
+        for warning in risks.warnings:
+            note(warning)
         if not dry_run:
             ask(f"{name}: {summary}. Replay them?", yes)
             records = sum(lag._replace(position=to).unread for lag, to in replay.partitions)
@@ -352,7 +356,7 @@ def _replay(
                     note(f"the reset has not finished; {name} stays paused until you run this command again")
         parked, _ = database.ask(extent(database.store.admin, row.id))
     if json:
-        report = _reset_report(name, replay.partitions, effect)
+        report = _reset_report(name, replay.partitions, effect) | risks._asdict()
         as_json(report | {"edited": [event._asdict() for event in edited], "parked": parked, "dry_run": dry_run})
         return
     table(("topic", "partition", "position", "to"), [[*move.lag[:3], move.to] for move in replay.partitions])

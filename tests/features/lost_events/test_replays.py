@@ -2,7 +2,7 @@
 
 from contextlib import closing
 from dataclasses import make_dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -202,6 +202,7 @@ def test_versions_are_cleared_and_only_a_whole_replay_is_allowed(ends, monkeypat
     first_run(ends, *IDS, types=[versioned])
     assert "use --to earliest" in refused(ends, to=time_of(ends, "a1"))
     again(ends)
+    assert "keys advance" in ends.err
     assert replayed(ends) == IDS
 
 
@@ -272,9 +273,84 @@ def test_a_start_that_retention_has_removed_is_refused(ends, monkeypatch):
     assert preview(ends, time_of(ends, "a3"))["again"] == 1
     # Nothing older is left in the partition, but no record of that time can have expired.
     monkeypatch.setattr(LogBroker, "window", lambda _, topic: TopicRetention(topic, 86_400.0))
-    assert preview(ends, time_of(ends, "a2"))["again"] == 2
+    counts = preview(ends, time_of(ends, "a2"))
+    assert (counts["again"], counts["gone"]) == (2, 0)
     assert "if a size limit or a person removed them" in ends.err
     assert "the broker has removed" in refused(ends, to="2001-01-01T00:00:00Z")
+    minute_before = (datetime.fromisoformat(removed) - timedelta(minutes=1)).isoformat()
+    assert "The broker no longer has 1 event" in again(ends, "--dry-run", to=minute_before)
+
+
+@on_both_stores
+def test_events_of_a_topic_that_was_recreated_are_missed(ends):
+    first_run(ends, "a1", "b1")
+    ends.stop()
+    ends.lose_topic(ends.topic)
+    ends("topics", "create")
+    ends.start("shop")
+    add_later(ends, "a2")
+    assert "no longer has 2 events" in refused(ends)
+    counts = preview(ends, "2001-01-01T00:00:00Z")
+    assert (counts["again"], counts["gone"]) == (1, 2)
+
+
+def test_events_that_compaction_has_removed_are_missed(ends, monkeypatch):
+    monkeypatch.setattr("bothends.engine.repairs.topic_records._PAGE", 2)
+    first_run(ends, *IDS)
+    plain = LogBroker.read
+
+    def compacted(broker, topic, *, partition, offset, max_records):
+        found = plain(broker, topic, partition=partition, offset=offset, max_records=100)
+        return [record for record in found if dict(record.headers).get("ce_id") != b"b1"][:max_records]
+
+    monkeypatch.setattr(LogBroker, "read", compacted)
+    said = refused(ends)
+    assert "no longer has 1 event" in said
+    assert "'b1'" in said
+
+
+def test_an_older_event_that_was_handled_after_the_start_is_not_missed(ends):
+    first_run(ends, "a1")
+    add_later(ends, "a2")
+    again(ends)
+    replayed(ends)
+    counts = preview(ends, time_of(ends, "a2"))
+    assert (counts["again"], counts["gone"]) == (1, 0)
+
+
+def test_the_preview_says_what_the_inbox_cannot_prove(ends, monkeypatch):
+    first_run(ends, "a1", "a2")
+    assert "cannot tell" not in " ".join(preview(ends)["warnings"])
+    with monkeypatch.context() as patch:
+        patch.setattr("bothends.admin.resets.LOOKED_AT_MAX", 1)
+        assert "only the oldest" in " ".join(preview(ends)["warnings"])
+    ends.sql("update {s}.consumers set purged_until = 1")
+    assert "have been purged" in " ".join(preview(ends)["warnings"])
+    ends.consume(replayable=True, inbox=False)
+    assert "has no inbox" in " ".join(preview(ends)["warnings"])
+
+
+@pytest.mark.parametrize("copy", ["resent", "published twice"])
+def test_a_later_copy_of_an_event_from_before_the_start_stays_a_duplicate(ends, monkeypatch, copy):
+    first_run(ends, "a1")
+    add_later(ends, "b1")
+    start = time_of(ends, "b1")
+    if copy == "resent":
+        monkeypatch.setattr(replays, "_BEFORE_START", 0)
+        ends.resend()
+    else:
+        publish(ends, next(record for record in records(ends) if dict(record.headers)["ce_id"] == b"a1"))
+    add_later(ends, "c1")
+    again(ends, to=start)
+    assert (replayed(ends), ends.dead()) == (["b1", "c1"], [])
+
+
+def test_an_erasure_and_a_replay_warn_of_each_other(ends):
+    first_run(ends, "a1")
+    assert "a replay of stock.count" in ends("erase", "--key", "a", "--yes")
+    again(ends, "--dry-run")
+    assert "bothends erase" in ends.err
+    assert "counted twice" in ends.err
 
 
 def test_an_operators_pause_outlasts_a_replay(ends, monkeypatch):

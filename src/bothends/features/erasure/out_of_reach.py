@@ -41,6 +41,10 @@ def out_of_reach(search: ErasureKeySearch, *, has_erased: bool) -> list[Unerased
     consumers = [consumer for service in search.console.app.services for consumer in service.consumers.values()]
     if any(consumer.sequenced for consumer in consumers):
         places.append(UnerasedDataLocation("the key and its version in the table sequences", "until the consumer is forgotten"))
+    for consumer in consumers:
+        if consumer.replayable:
+            what = f"the data that a replay of {consumer.name} would write to your tables again"
+            places.append(UnerasedDataLocation(what, "as long as the broker has the events; erase it again after a replay"))
     return [
         *places,
         UnerasedDataLocation(

@@ -58,6 +58,17 @@ def delete_processed(admin: AdminSteps, consumer: int, names: Sequence[tuple[str
     yield admin.change(query, consumer=consumer, **admin.names(names))
 
 
+def oldest_processed(admin: AdminSteps, consumer: int, since_s: float, most: int) -> Steps[list[tuple[str, str]]]:
+    """Returns the first ``most`` messages (source, id) that the consumer has handled since the Unix time ``since_s``."""
+    result = yield admin.sql(
+        "select source, id from {s}.inbox where consumer = :consumer and state = 'p' and changed_at >= {time:since_s} "
+        f"order by changed_at limit {most:d}",
+        consumer=consumer,
+        since_s=since_s,
+    )
+    return [(source, id) for source, id in result.rows]
+
+
 def has_blocked_keys(admin: AdminSteps, consumer: int) -> Steps[bool]:
     """Returns whether a message is parked, or a dead letter holds a key."""
     query = "select 1 from {s}.blocked_keys where consumer = :consumer order by topic limit 1"
