@@ -105,3 +105,13 @@ def test_warnings_come_after_the_findings(crowd: Shop) -> None:
     crowd.shelf.sql("update {s}.consumers set seen_at = {ago:hour_s} where name = 'elsewhere.mail'", hour_s=3_600)
     page = crowd.client().get("/").text
     assert page.index("ValueError: no") < page.index("<b>elsewhere.mail</b>")
+
+
+def test_nothing_is_red_once_the_only_problem_is_muted(crowd: Shop) -> None:
+    crowd.letter("m1", b"k1")
+    assert re.search(r'class="[^"]*\bbad\b', crowd.client().get("/").text)
+    mute = {"kind": "dead_letters", "where": STOCK, "until": "1d", "reason": "known"}
+    assert crowd.client().post("/api/mute", json=mute).status_code == 200
+    page = crowd.client().get("/").text
+    assert "no relay" in page
+    assert re.findall(r'class="[^"]*\bbad\b.{0,60}', page) == []
