@@ -23,7 +23,7 @@ from bothends.web.backend import DashboardBackend
 from bothends.web.dashboard import Dashboard
 from tests.cli import orders
 from tests.cli.conftest import Cli
-from tests.cli.orders import Bounced, Mail, Placed
+from tests.cli.orders import Bounced, Mail, Paid, Placed
 from tests.waiting import HANG_S, until
 from tests.web.shop import OPERATOR
 
@@ -266,6 +266,7 @@ def test_no_consumer_is_said_to_lack_an_event_whose_inbox_row_may_be_purged(both
     shelf.consumer()
     shelf.sql("update {s}.consumers set start_at = 'earliest'")
     [id_] = shelf.outbox(1)
+    shelf.inbox(id_, "p", consumer="inventory.other")
     assert "Not received yet by inventory.stock" in bothends("trace", id_)
     shelf.sql("update {s}.consumers set purged_until = {unix}")
     assert "No unfinished work" in bothends("trace", id_)
@@ -281,7 +282,7 @@ def test_a_message_behind_a_dead_letter_and_an_event_that_the_broker_rejects(bot
     assert "Rejected by the broker in the outbox of orders\n    error: too_large" in bothends("trace", "h1")
 
 
-def test_consumers_that_have_no_row_of_a_story_add_one_statement_each(bothends, shelf, monkeypatch):
+def test_consumers_that_have_no_row_of_a_story_add_no_statements(bothends, shelf, monkeypatch):
     def count_statements():
         statements = []
         with monkeypatch.context() as patch:
@@ -294,4 +295,61 @@ def test_consumers_that_have_no_row_of_a_story_add_one_statement_each(bothends, 
     alone = count_statements()
     for number in range(30):
         shelf.consumer(f"inventory.other{number}")
-    assert count_statements() - alone <= 30
+    assert count_statements() == alone
+
+
+def test_an_event_that_no_relay_has_published_is_unfinished_although_no_consumer_expects_it(bothends, shelf):
+    [id_] = shelf.outbox(1, topic="of.another.application")
+    assert "Unfinished:" in bothends("trace", id_)
+    assert "Not published yet by orders" in bothends.out
+
+
+@on_sqlite
+def test_an_incomplete_search_does_not_say_that_work_is_finished_or_absent(app, nobody, monkeypatch):
+    app.add(Placed("4711", "full"))
+    with monkeypatch.context() as patch:
+        patch.setattr("bothends.admin.story.EVENTS_MAX", 2)
+        assert app.trace("--key", "4711")[0].startswith("The search was incomplete")
+        assert "No unfinished work" not in app.search("4711").text
+    shop, backoffice = orders.declare(app.urls["shop"], f"postgresql://user@{nobody}/office")
+    monkeypatch.setattr(orders, "shop", shop)
+    monkeypatch.setattr(orders, "backoffice", backoffice)
+    assert "No unfinished work" not in app.cli("trace", "--key", "4711", status=1)
+    assert "never added" not in app.cli("trace", "unknown", status=1)
+
+
+@on_sqlite
+def test_a_story_that_is_older_than_the_records_that_were_read_is_incomplete(app):
+    """A published event has no row on SQLite until a consumer receives it, so only the log can show that it waits."""
+    app.add(Placed("4711"))
+    app.add(Placed("other"))
+    app.keep_log()
+    assert "No unfinished work" in app.trace("--key", "4711")[0]
+    assert app.trace("--key", "4711", "--newest", "1")[0].startswith("The search was incomplete")
+    assert "still waits at the broker" in app.cli.err
+
+
+@pytest.mark.parametrize("app", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
+def test_an_event_with_a_chosen_id_is_found_in_a_busy_outbox_and_for_a_busy_key(app, monkeypatch):
+    placed = app.add(Placed("4711", "named"))
+    app.add(*[Paid("4711", "anna") for _ in range(25)])
+    assert "id=chosen-id" in app.trace("--key", "4711")[0]
+    monkeypatch.setattr("bothends.stores.operations.trace.SCAN_MAX", 20)
+    assert "id=chosen-id" in app.trace(placed)[0]
+
+
+def test_the_latest_events_of_a_key_are_followed(bothends, shelf, monkeypatch):
+    *_, latest = shelf.outbox(3)
+    shelf.sql("update {s}.outbox set time = '2026-01-02T00:00:00Z' where id = :id", id=latest)
+    monkeypatch.setattr("bothends.stores.operations.trace._KEY_EVENTS_MAX", 2)
+    assert latest in bothends("trace", "--key", "k1")
+
+
+@on_sqlite
+def test_the_dashboard_finds_a_timer_by_its_key(app):
+    app.add(Placed("other"))
+    app.harness.connection(orders.shop).execute(
+        "insert into bothends_timers (name, due_at, id, source, type, topic, key, time, version) "
+        "values ('reminder', 4e9, 't1', 'shop', 'mail.requested', 'mails', cast('bea' as blob), '2026-01-01T00:00:00Z', 1)"
+    )
+    assert "as a timer" in app.search("bea").text.partition("<h2>Unfinished")[2]

@@ -11,6 +11,7 @@ The search goes through the tree level by level, and looks up all ids of a level
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cache, partial
@@ -27,10 +28,10 @@ from bothends.core.display import parse, shown
 from bothends.core.times import rfc3339
 from bothends.errors import BothendsError
 from bothends.service import Service
-from bothends.stores.carried_over import carried, id_name
+from bothends.stores.carried_over import carried_to_show, id_name
 from bothends.stores.consumers import StoredConsumer, recorded
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations.trace import EventFoundByKey, causes_in_outbox
+from bothends.stores.operations.trace import EventFoundByKey, causes_in_outbox, unpublished_ids
 from bothends.stores.sagas.instance import instance_of
 from bothends.stores.sagas.instance_rows import SagaRow
 from bothends.stores.steps import Steps
@@ -42,7 +43,7 @@ FOLLOWED_MAX = 100
 """Largest number of a key's events that are followed. The latest are chosen."""
 _ORDINALS = 8
 """How many of a handler's possible event ids are looked up first. If one of them exists, twice as many follow, and so on."""
-_IDS_PER_QUERY, _SOURCES_MAX, _CORRELATIONS_MAX, _CONSUMERS_MAX = 2_000, 10, 20, 1_000
+_IDS_PER_QUERY, _SOURCES_MAX, _CONSUMERS_MAX = 2_000, 10, 1_000
 
 
 class _Link(NamedTuple):
@@ -65,6 +66,8 @@ class _Event:
     entries: list[Entry] = field(default_factory=list)
     link: _Link | None = None
     children: list[_Event] = field(default_factory=list)
+    has_actions: bool = False
+    """Whether operators' actions and long runs have been looked up."""
 
     def first(self, name: str) -> Any:
         """Returns the event's type, key, topic or a similar field from the first entry that has it, or None."""
@@ -93,7 +96,7 @@ class StorySearch:
     ) -> None:
         self._console, self._for_page = console, for_page
         self.notes: list[str] = []
-        """What the search could not read, and where it stopped."""
+        """What the search could not read, and where it stopped. With any note, the story may lack unfinished work."""
         self.errors: list[BothendsError] = []
         """The errors of the databases that could not be searched."""
         self._services: dict[AdminDatabase, list[Service]] = {}
@@ -194,17 +197,24 @@ class StorySearch:
     def has_rows(self, event_id: str) -> bool:
         """Returns whether a database has an entry for this id, and if so, follows the event by its derived ids."""
         self._walk([event_id])
+        self._add_actions()
         if not self._events[event_id].entries:
             del self._events[event_id]
         return event_id in self._events
 
     def follow(self, ids: Sequence[str], log: LogSearch | None) -> None:
-        """Finds these events and all that they caused. Without ``log``, it only looks up ids, and searches for no causation id
-        in the outboxes or the broker."""
-        self._walk([id for id in ids if id not in self._events])
-        if log is not None:
-            self._find_causes(log)
-            self._walk([])
+        """Finds the last ``FOLLOWED_MAX`` of these events, and all that they caused. Without ``log``, it only looks up ids, and
+        searches for no causation id in the outboxes or the broker."""
+        if len(ids) > FOLLOWED_MAX:
+            self._note(f"only the latest {FOLLOWED_MAX} of at least {len(ids)} events were searched for unfinished work")
+        self._walk([id for id in ids[-FOLLOWED_MAX:] if id not in self._events])
+        if log is not None and self._events:
+            searched: set[str] = set()
+            self._search_outboxes(searched)
+            self._search_log(log)
+            self._search_outboxes(searched)
+        self._add_actions()
+        self._mark_unpublished()
         self._add_unreceived()
 
     def _walk(self, roots: Sequence[str]) -> None:
@@ -216,7 +226,8 @@ class StorySearch:
             event.entries = [entry for entry in found.get(event.id, []) if event.id or entry.get("key") == self._key]
         # Each round but the last takes proposals of new events, or of a handler's next ids, and both are limited.
         while level or self._proposed:
-            self._complete(level)
+            for event in level:
+                self._add_logged(event)
             self._propose_for(level)
             level = self._take_proposed()
 
@@ -230,18 +241,18 @@ class StorySearch:
                     found.setdefault(id, []).append({"service": database.name, **entry})
         return found
 
-    def _complete(self, level: Sequence[_Event]) -> None:
-        """Adds the entries that are not found by the id alone: operators' actions, long runs, and records of the log."""
-        for database in self._consumers if level else ():
-            ids = [event.id for event in level]
+    def _add_actions(self) -> None:
+        """Adds the entries that lead to no further events: operators' actions and long runs."""
+        events = {id: event for id, event in self._events.items() if not event.has_actions}
+        for database in self._consumers if events else ():
             names = {consumer.name for consumer, _ in self._consumers[database]}
-            found = self._ask(database, partial(_find_actions, ids=ids))
-            found += self._try(database, partial(traced, self._console, database, ids))
+            found = self._ask(database, partial(trace.find_scheduled_actions, ids=list(events)))
+            found += self._try(database, partial(traced, self._console, database, events))
             for id, entry in found:
                 if "consumer" not in entry or entry["consumer"] in names:
-                    self._events[id].entries.append({"service": database.name, **entry})
-        for event in level:
-            self._add_logged(event)
+                    events[id].entries.append({"service": database.name, **entry})
+        for event in events.values():
+            event.has_actions = True
 
     def _add_logged(self, event: _Event) -> bool:
         """Adds the event's record from the log, unless its outbox row tells the same. Returns whether it did."""
@@ -301,9 +312,8 @@ class StorySearch:
         named = [id for event in level for id in (event.id, event.first("causation_id")) if id and id.count(".") >= 2]
         keys = {parse(key) for event in handled if (key := event.first("key"))}
         if ids or named:
-            for row in self._find_instances(
-                database, consumer, ids=sorted(ids.union(map(instance_of, named))), keys=sorted(keys)
-            ):
+            unread = ids.union(map(instance_of, named)).difference(self._instances)
+            for row in self._find_instances(database, consumer, ids=sorted(unread), keys=sorted(keys)):
                 self._keep_instance(database, row)
         level_ids = {event.id for event in level}
         for row in self._instances.values():
@@ -371,34 +381,58 @@ class StorySearch:
             ids.append(link.parent)
         return ids
 
-    def _find_causes(self, log: LogSearch) -> None:
-        """Proposes the events that name one of the story's events as their cause."""
+    def _search_outboxes(self, searched: set[str]) -> None:
+        """Follows the events in the outboxes that name one of the story's events as their cause. Leaves out the
+        causes in ``searched``, and adds the others to it."""
+        while ids := [id for id in self._events if id not in searched]:  # each round goes at least one level deeper
+            searched.update(ids)
+            for database in self._consumers:
+                for id, cause in self._ask(database, partial(causes_in_outbox, ids=ids, roots=self.roots())):
+                    self._caused.setdefault(cause, []).append(id)
+            for id in ids:
+                self._propose_named(self._events[id])
+            self._walk([])
+
+    def _search_log(self, log: LogSearch) -> None:
+        """Follows the events that only the broker may know, because no outbox has kept their rows."""
         events = list(self._events.values())
-        correlations = [row.record.correlation_id for row in self._instances.values()]
-        correlations += [event.first("correlation_id") or (None if event.link else event.id) for event in reversed(events)]
-        known = list(dict.fromkeys(filter(None, correlations)))
-        links = []
-        for database in self._consumers:
-            links += self._ask(database, partial(causes_in_outbox, correlation_ids=known[:_CORRELATIONS_MAX]))
-        if self._may_lack_outbox_rows():
-            logs = [service for service in self._reachable() if self._has_log(service)]
-            for entry in trace.related_in_log(self._console, logs, {*known, *self._events}, log, self._note):
-                self._logged.setdefault(entry["id"], {"service": logs[0].name, **entry})
-            links += [(id, entry["causation_id"]) for id, entry in self._logged.items() if entry["causation_id"]]
-        for id, cause in links:
-            self._caused.setdefault(cause, []).append(id)
+        handling = {entry["service"] for event in events for entry in event.entries}
+        is_deleted = any(
+            database.name in handling and not database.store.dialect.keeps_published for database in self._services
+        )
+        if not is_deleted and all(event.added for event in events):
+            return
+        lacks_rows = is_deleted or any(event.entries and not event.added for event in events if event.link is None)
+        ids = {*self._events, *(row.record.correlation_id for row in self._instances.values())}
+        ids.update(event.first("correlation_id") for event in events)
+        brokers = [service for service in self._reachable() if self._console.app.settings[service.name].broker_url]
+        logs = list(filter(self._console.has_positions, brokers))
+        entries, unread_until_s = trace.related_in_log(self._console, logs, set(filter(None, ids)), log, self._note)
+        for entry in entries:
+            self._logged.setdefault(entry["id"], {"service": logs[0].name, **entry})
+            if entry["causation_id"]:
+                self._caused.setdefault(entry["causation_id"], []).append(entry["id"])
         self._propose_for([event for event in events if self._add_logged(event)])
         for event in events:
             self._propose_named(event)
+        self._walk([])
+        began_s = min((time_of(entry) for event in events for entry in event.entries), default=math.inf)
+        if lacks_rows and (logs != brokers or began_s <= unread_until_s):
+            why = "a queue cannot be searched" if logs != brokers else "`bothends trace --newest N` reads further back"
+            self._note(f"an event that still waits at the broker may be missing, because no outbox has kept it; {why}")
 
-    def _has_log(self, service: Service) -> bool:
-        return bool(self._console.app.settings[service.name].broker_url) and self._console.has_positions(service)
-
-    def _may_lack_outbox_rows(self) -> bool:
-        """Returns whether only the broker may know some of the story. SQLite, for example, deletes published events."""
-        events = self._events.values()
-        with_rows = {event.added["service"] for event in events if event.added}
-        return any(event.added is None or any(entry["service"] not in with_rows for entry in event.entries) for event in events)
+    def _mark_unpublished(self) -> None:
+        """Marks the outbox entries of the events that no relay has published. A consumer's entry proves that one has."""
+        for database in self._consumers:
+            entries = {
+                id: entry
+                for id, event in self._events.items()
+                if all(other["where"] == "outbox" for other in event.entries)
+                for entry in event.entries
+                if entry["service"] == database.name
+            }
+            for id in self._ask(database, partial(unpublished_ids, ids=list(entries))) if entries else ():
+                entries[id]["state"] = "unpublished"
 
     def _add_unreceived(self) -> None:
         sent = {event.id: (event.added, event.entries) for event in self._events.values() if event.added}
@@ -453,14 +487,6 @@ def _sources(event: _Event) -> list[str]:
 
 def read_consumers(admin: AdminSteps) -> Steps[list[tuple[StoredConsumer, str]]]:
     """Returns a database's consumers, each with the name from which it derives ids."""
-    consumers = []
-    for consumer in sorted((yield from recorded(admin.table)), key=lambda record: record.name)[:_CONSUMERS_MAX]:
-        consumers.append((consumer, id_name((yield from carried(admin, consumer, to_show=True)), consumer.group)))
-    return consumers
-
-
-def _find_actions(admin: AdminSteps, ids: Sequence[str]) -> Steps[list[tuple[str, Entry]]]:
-    found: list[tuple[str, Entry]] = []
-    for id in ids:
-        found += [(id, entry) for entry in (yield from trace.find_scheduled_actions(admin, id))]
-    return found
+    consumers = sorted((yield from recorded(admin.table)), key=lambda record: record.name)[:_CONSUMERS_MAX]
+    notes = yield from carried_to_show(admin, consumers)
+    return [(consumer, id_name(notes.get(consumer.id), consumer.group)) for consumer in consumers]

@@ -15,9 +15,10 @@ NOT_STORED = (
     "Failed attempts of a message that later succeeded are not stored, and neither is purged history. The workers' logs have "
     "each failure."
 )
+INCOMPLETE = "The search was incomplete, so it cannot tell whether all work is finished."
 _URGENCY = ("bad", "warn", "info")
 _NOT_RECEIVED = {
-    "in_transit": "it is in the outbox or the broker, or its handler has just begun",
+    "in_transit": "it is at the broker, or its handler has just begun",
     "paused": "the consumer is paused",
     "no_worker": "the consumer has no running worker",
     "never_started": "the consumer has never started",
@@ -136,6 +137,9 @@ def _describe_at_producer(entry: Entry, entries: Sequence[Entry]) -> StoryLine:
     if is_scheduled(entry, entries):
         text = f"by {source}{' as a timer' if entry['where'] == 'timer' else ''}, for {topic}"
         return StoryLine(entry, "warn" if error else "info", "Scheduled", text, error, True, "bothends scheduled list")
+    if entry.get("state") == "unpublished":
+        text = f"by {source}: it waits in the outbox for a relay"
+        return StoryLine(entry, "info", "Not published yet", text, "", True, "bothends status")
     return StoryLine(entry, "info", "Added", f"to the outbox by {source}, for {topic}")
 
 

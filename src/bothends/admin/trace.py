@@ -4,6 +4,7 @@
 """
 
 import math
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
@@ -21,7 +22,7 @@ from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.message import Message, Record
 from bothends.service import Consumer, Service
 from bothends.service.first_release import as_carried
-from bothends.stores.carried_over import carried
+from bothends.stores.carried_over import carried, carried_to_show
 from bothends.stores.consumers import StoredConsumer, recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import dead_letter_rows, key_rows
@@ -61,7 +62,8 @@ class LogSearch(NamedTuple):
 def trace(admin: AdminSteps, event_id: str) -> Steps[list[Entry]]:
     """Returns the entries of one event in one database, in order of time."""
     found = yield from find_entries(admin, (yield from recorded(admin.table)), [event_id])
-    return in_order([entry for _, entry in found] + (yield from find_scheduled_actions(admin, event_id)))
+    found += yield from find_scheduled_actions(admin, [event_id])
+    return in_order(entry for _, entry in found)
 
 
 def find_entries(admin: AdminSteps, consumers: Sequence[StoredConsumer], ids: Sequence[str]) -> Steps[list[tuple[str, Entry]]]:
@@ -121,8 +123,10 @@ def _find_waiting(admin: AdminSteps, key: bytes, prefixes: tuple[str, ...]) -> S
     """Returns the events of ``key`` that are found without reading a whole table: the latest of the outbox, parked ones, and
     open dead letters."""
     events = yield from traces.key_in_latest_rows(admin, key)
-    for consumer in (yield from recorded(admin.table)):
-        note = yield from carried(admin, consumer, to_show=True)
+    consumers = yield from recorded(admin.table)
+    notes = yield from carried_to_show(admin, consumers)
+    for consumer in consumers:
+        note = notes.get(consumer.id)
         topics = dict.fromkeys(consumer.topics + (note.topics if note is not None else ()))
         for topic in topics if consumer.name.startswith(prefixes) else ():
             events += yield from traces.key_at_consumer(admin, consumer.id, topic, key)
@@ -147,10 +151,17 @@ def key_in_log(
 
 def related_in_log(
     console: AdminSession, services: Iterable[Service], ids: Collection[str], search: LogSearch, note: Callable[[str], object]
-) -> list[Entry]:
-    """Returns entries for the newest records whose id, causation id or correlation id is among ``ids``."""
+) -> tuple[list[Entry], float]:
+    """Returns entries for the newest records whose id, causation id or correlation id is among ``ids``, and the Unix time up to
+    which records may have been left unread."""
     entries: list[Entry] = []
+    counts: Counter[tuple[str, int]] = Counter()
+    oldest: dict[tuple[str, int], Record] = {}
     for record, decode in _read_log(console, services, search, note):
+        partition = record.origin.topic, record.origin.partition
+        counts[partition] += 1
+        if partition not in oldest or record.origin.offset < oldest[partition].origin.offset:
+            oldest[partition] = record
         try:
             message = decode(record)
         except Undecodable:
@@ -162,7 +173,8 @@ def related_in_log(
                 | {"at": message.time, "causation_id": message.causation_id, **record.origin._asdict()}
                 | ({} if task is None else {"name": task})
             )
-    return entries
+    cut = [oldest[partition].timestamp_ms / 1000 for partition, count in counts.items() if count >= search.newest]
+    return entries, max(cut, default=-math.inf)
 
 
 def _read_log(
@@ -210,12 +222,13 @@ def time_of(entry: Entry) -> float:
         return math.inf
 
 
-def find_scheduled_actions(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
-    """Returns what operators have done to this event while it was scheduled, as entries of ``trace``."""
+def find_scheduled_actions(admin: AdminSteps, ids: Sequence[str]) -> Steps[list[tuple[str, Entry]]]:
+    """Returns (id, entry) for what operators have done to these events while they were scheduled."""
+    by_target = {event_audit_target(id): id for id in ids}
     return [
-        {"where": "scheduled", "state": _SCHEDULED_STATES[verb], "source": source, "by": by, "reason": reason, "at": at}
-        for verb, at, by, reason, source in (yield from scheduled_rows.acts_on(admin, event_audit_target(event_id)))
-        if verb in _SCHEDULED_STATES
+        (by_target[target], {"where": "scheduled", "state": state, "source": source, "by": by, "reason": reason, "at": at})
+        for target, (verb, at, by, reason, source) in (yield from scheduled_rows.acts_on(admin, list(by_target)))
+        if (state := _SCHEDULED_STATES.get(verb))
     ]
 
 

@@ -38,10 +38,10 @@ def find_unreceived(
 
 
 def _stays_at_producer(entries: Sequence[Entry]) -> bool:
-    """Returns whether an event is held, scheduled for later, or cancelled, so that no consumer can have it."""
-    return any(entry["where"] == "outbox (held)" or entry.get("state") == "cancelled" for entry in entries) or any(
-        is_scheduled(entry, entries) for entry in entries
-    )
+    """Returns whether an event is unpublished, held, scheduled for later, or cancelled, so that no consumer can have it."""
+    return any(
+        entry["where"] == "outbox (held)" or entry.get("state") in ("cancelled", "unpublished") for entry in entries
+    ) or any(is_scheduled(entry, entries) for entry in entries)
 
 
 def is_scheduled(entry: Entry, entries: Sequence[Entry]) -> bool:

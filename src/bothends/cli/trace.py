@@ -8,7 +8,16 @@ import typer
 
 from bothends.admin.console import AdminSession, console
 from bothends.admin.story import FOLLOWED_MAX, StorySearch
-from bothends.admin.story_lines import NOT_STORED, StoryLine, event_line, name_of, next_time, unfinished, with_unfinished
+from bothends.admin.story_lines import (
+    INCOMPLETE,
+    NOT_STORED,
+    StoryLine,
+    event_line,
+    name_of,
+    next_time,
+    unfinished,
+    with_unfinished,
+)
 from bothends.admin.trace import Entry, LogSearch
 from bothends.cli.options import AppOption, Json, ServiceOption
 from bothends.cli.output import CliUsageError, as_json, copyable, echo, note, progress, say, with_app
@@ -43,7 +52,7 @@ def trace(
         with progress("reading topics", None) as advance:
             log = LogSearch(newest, advance)
             events = [] if key is None else search.find_key(parse(key), log)
-            ids = [event.id for event in events[-FOLLOWED_MAX:]] if event_id is None else [event_id]
+            ids = [event.id for event in events[-SHOWN_MAX if json else 0 :]] if event_id is None else [event_id]
             search.follow(ids, log)
         # A program cannot tell that a list is incomplete, so it gets only the error.
         if search.errors and (json or not search.searched):
@@ -55,7 +64,9 @@ def trace(
             if len(events) > SHOWN_MAX:
                 note(f"these are the latest {SHOWN_MAX} of at least {len(events)} events")
         elif roots := [tree for tree in map(search.tree, search.roots()) if tree["trace"]]:
-            _say_story(roots, max(0, len(events) - FOLLOWED_MAX), app)
+            _say_story(roots, max(0, len(events) - FOLLOWED_MAX), app, is_complete=not search.notes)
+        elif search.errors:
+            say(INCOMPLETE)
         else:
             _say_nothing_found(app_console, event_id, key, newest)
     searched = "; ".join(f"{', '.join(found['services'])} ({found['database']})" for found in search.searched)
@@ -81,9 +92,9 @@ def _say_nothing_found(app_console: AdminSession, event_id: str | None, key: str
         )
 
 
-def _say_story(roots: Sequence[Entry], not_followed: int, app: str | None) -> None:
+def _say_story(roots: Sequence[Entry], not_followed: int, app: str | None, *, is_complete: bool) -> None:
     work = unfinished(roots)
-    say("Unfinished:" if work else "No unfinished work was found.")
+    say("Unfinished:" if work else "No unfinished work was found." if is_complete else INCOMPLETE)
     for event, line in work[:SHOWN_MAX]:
         echo(f"  {_heading(event)}")
         echo(f"    {line.title} {line.text}")
@@ -99,8 +110,6 @@ def _say_story(roots: Sequence[Entry], not_followed: int, app: str | None) -> No
         _say_line(event_line(root), 0)
     if earlier := not_followed + max(0, len(roots) - SHOWN_MAX):
         say(copyable(f"and at least {earlier} earlier events; `bothends trace ID` shows a single event", app))
-    if not_followed:
-        say(f"only the latest {FOLLOWED_MAX} events of the key were searched for unfinished work")
     say(f"\n{NOT_STORED}")
 
 

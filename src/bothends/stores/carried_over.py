@@ -78,6 +78,16 @@ def carried(
     return MigratedConsumerState(consumer.group, consumer.group[service_at:], tuple(note))
 
 
+def carried_to_show(texts: SqlBuilder, consumers: Sequence[StoredConsumer]) -> Steps[dict[int, MigratedConsumerState | None]]:
+    """Returns the states of those of these consumers that were migrated, by id. The others cost no statement of their own."""
+    by_row = {meta.carried_over_row(consumer.id): consumer for consumer in consumers}
+    result = yield texts.sql("select name from {s}.meta where name {text:names}", names=texts.values(by_row))
+    notes = {}
+    for (name,) in result.rows:
+        notes[by_row[name].id] = yield from carried(texts, by_row[name], to_show=True)
+    return notes
+
+
 def keep(texts: SqlBuilder, consumer: int, note: MigratedConsumerState) -> Steps[None]:
     """Stores the state of a migrated consumer. Runs in the caller's transaction, after ``carried`` has locked the row."""
     query = "update {s}.meta set value = :value where name = :name"

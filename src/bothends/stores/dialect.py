@@ -147,6 +147,11 @@ class AdminSteps(SqlBuilder):
     """Adds to ``SqlBuilder`` the database-specific SQL that migrations and operators' commands (``bothends.admin``) need:
     locks, catalog queries and outbox statistics."""
 
+    def attribute(self, column: str, name: str) -> str:
+        """Returns SQL for one text attribute of the JSON object in ``column``, without failing if the column is damaged. The
+        result may be the value itself, or its JSON text up to the first quotation mark, which is faster than parsing."""
+        return f"""split_part(split_part({column}, '"{name}"', 2), '"', 2)"""
+
     def contains(self, column: str, param: str) -> str:
         """Returns an SQL condition: the text or bytes in ``column`` contain the parameter ``param``, which has the same
         type."""

@@ -134,7 +134,11 @@ def _templates() -> jinja2.Environment:
     environment.filters.update(state_of=state_of, split_by_trouble=split_by_trouble)
     environment.tests["alerting"] = is_alerting
     environment.globals.update(
-        timedelta=timedelta, declared=DECLARED, consequences=consequences, NOT_STORED=story_lines.NOT_STORED
+        timedelta=timedelta,
+        declared=DECLARED,
+        consequences=consequences,
+        NOT_STORED=story_lines.NOT_STORED,
+        INCOMPLETE=story_lines.INCOMPLETE,
     )
     return environment
 

@@ -22,9 +22,7 @@ def message(visit: DashboardRequestContext, asked: inputs.Search) -> dict[str, A
     text = asked.q.strip()
     search = StorySearch(visit.console, for_page=True, away=visit.away())
     events = [] if search.has_rows(text) else search.find_key(parse(text), _LOG)
-    search.follow([event.id for event in events[-FOLLOWED_MAX:]] or [text], _LOG)
-    if len(events) > FOLLOWED_MAX:
-        search.notes.append(f"showing the latest {FOLLOWED_MAX} of at least {len(events)} events")
+    search.follow([event.id for event in events] or [text], _LOG)
     story = _trees(search)
     life = story[0]["trace"] if story and not events else []
     sources = {service.source for service in visit.console.app.services}

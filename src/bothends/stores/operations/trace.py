@@ -241,20 +241,34 @@ def reading_state(texts: SqlBuilder, consumer: int) -> Steps[ConsumerReadingStat
     return ConsumerReadingState(bool(paused), float(seen_age_s), max(float(purged_until_s), float(started_s)))
 
 
-def causes_in_outbox(texts: AdminSteps, correlation_ids: Sequence[str]) -> Steps[list[tuple[str, str]]]:
-    """Returns (id, causation id) of the events that mention one of these ids, among the latest ``SCAN_MAX`` rows of the outbox
-    and as many held, delayed and timer events. A reply has its correlation id among its headers."""
-    params: dict[str, Any] = {}
-    mentions = []
-    for n, id in enumerate(correlation_ids):
-        params |= {f"text_{n}": msgspec.json.encode(id).decode(), f"bytes_{n}": msgspec.msgpack.encode(id.encode())}
-        mentions += [texts.contains("attributes", f"text_{n}"), texts.contains("headers", f"bytes_{n}")]
+def unpublished_ids(texts: AdminSteps, ids: Sequence[str]) -> Steps[list[str]]:
+    """Returns those of these events that are in the outbox, and that no relay has published."""
+    query = f"select id from {texts.unread_events('id {text:ids}')} e where id {{text:ids}} limit {COUNT_MAX}"
+    return [id for (id,) in (yield texts.sql(query, ids=texts.values(ids))).rows]
+
+
+def causes_in_outbox(texts: AdminSteps, ids: Sequence[str], roots: Sequence[str]) -> Steps[list[tuple[str, str]]]:
+    """Returns (id, causation id) of the events that name one of ``ids`` as their cause. Searches the latest ``SCAN_MAX`` rows
+    of the outbox, and as many held, delayed and timer events.
+
+    If this outbox has all ``roots``, from which the other events have followed, no earlier row is read, and the ``SCAN_MAX``
+    rows after the first root are searched too.
+    """
+    query = f"select id, seq from {{s}}.outbox where id {{text:ids}} limit {COUNT_MAX}"
+    numbers = dict((yield texts.sql(query, ids=texts.values(roots))).rows)
+    parts = ["outbox order by seq desc"]
+    if numbers.keys() >= set(roots):
+        parts = ["outbox where seq >= :first order by seq", "outbox where seq >= :later order by seq desc"]
+    first = min(numbers.values(), default=0)
+    causes = texts.values({*ids, *(msgspec.json.encode(id).decode().split('"')[1] for id in ids)} - {""})
     links: list[tuple[str, str]] = []
-    for rows in ("outbox order by seq desc", "held", "delayed", "timers") if mentions else ():
+    for rows in (*parts, "held", "delayed", "timers"):
         result = yield texts.sql(
-            f"select id, attributes from (select id, attributes, headers from {{s}}.{rows} limit {SCAN_MAX}) latest "
-            f"where attributes is not null and ({' or '.join(mentions)}) limit {COUNT_MAX}",
-            **params,
+            f"select id, attributes from (select id, attributes from {{s}}.{rows} limit {SCAN_MAX}) searched "
+            f"where {texts.attribute('attributes', 'causationid')} {{text:causes}} limit {COUNT_MAX}",
+            causes=causes,
+            first=first,
+            later=first + SCAN_MAX,
         )
         links += [(id, cause) for id, attributes in result.rows if (cause := _attribute(attributes, "causationid"))]
     return links
@@ -302,7 +316,7 @@ def key_in_all_tables(texts: SqlBuilder, key: bytes) -> Steps[list[EventFoundByK
         ("parked", "id", "record_key", "{at:parked_at}"),
         ("dead_letters", "message_id", "record_key", "{at:at}"),
     ):
-        query = f"select {id_}, type, {at} from {{s}}.{table} where {column} = :key limit {_KEY_EVENTS_MAX}"
+        query = f"select {id_}, type, {at} from {{s}}.{table} where {column} = :key order by 3 desc limit {_KEY_EVENTS_MAX}"
         rows = yield texts.sql(query, key=key)
         for row in rows.rows:
             events.setdefault(row[0], EventFoundByKey(row[0], row[1], row[2], table))
@@ -310,12 +324,14 @@ def key_in_all_tables(texts: SqlBuilder, key: bytes) -> Steps[list[EventFoundByK
 
 
 def key_in_latest_rows(texts: SqlBuilder, key: bytes) -> Steps[list[EventFoundByKey]]:
-    """Returns the events of ``key`` among the latest ``SCAN_MAX`` rows of the outbox, and as many held ones."""
+    """Returns the events of ``key`` among the latest ``SCAN_MAX`` rows of the outbox, as many held and delayed ones, and the
+    timers."""
     events: list[EventFoundByKey] = []
-    for table in ("outbox", "held"):
+    for table in ("outbox", "held", "delayed", "timers"):
+        chosen = "where key = :key" if table == "timers" else "order by seq desc"
         rows = yield texts.sql(
-            f"select id, type, time, '{table}' from (select id, type, time, key from {{s}}.{table} order by seq desc "
-            f"limit {SCAN_MAX}) latest where key = :key limit {_KEY_EVENTS_MAX}",
+            f"select id, type, time, '{table}' from (select id, type, time, key from {{s}}.{table} {chosen} "
+            f"limit {SCAN_MAX}) latest where key = :key order by time desc limit {_KEY_EVENTS_MAX}",
             key=key,
         )
         events += map(EventFoundByKey._make, rows.rows)

@@ -61,6 +61,9 @@ class SqliteAdminSteps(AdminSteps):
         names = (column.split()[0] for column in columns.split(","))
         return f"(select {', '.join(f'value ->> {name!r} as {name}' for name in names)} from json_each(:{param})) as {param}"
 
+    def attribute(self, column: str, name: str) -> str:
+        return f"case when json_valid({column}) then {column} ->> '{name}' end"
+
     def contains(self, column: str, param: str) -> str:
         return f"instr({column}, :{param}) > 0"
 

@@ -305,16 +305,16 @@ def delete_withdrawn(admin: AdminSteps, limit: int) -> Steps[int]:
     return result.count
 
 
-def acts_on(admin: AdminSteps, target: str) -> Steps[list[ScheduledEventAuditEntry]]:
-    """Returns the first 100 audit rows of ``bothends scheduled`` about this target."""
+def acts_on(admin: AdminSteps, targets: Sequence[str]) -> Steps[list[tuple[str, ScheduledEventAuditEntry]]]:
+    """Returns the first 10,000 audit rows of ``bothends scheduled`` about these targets, each with its target."""
     result = yield admin.sql(
-        "select verb, {at:at}, by, reason, detail from {s}.audit where target = :target and substr(verb, 1, 10) = 'scheduled ' "
-        "order by id + 0 limit 100",
-        target=target,
+        "select target, verb, {at:at}, by, reason, detail from {s}.audit where target {text:targets} "
+        "and substr(verb, 1, 10) = 'scheduled ' order by id + 0 limit 10000",
+        targets=admin.values(targets),
     )
     return [
-        ScheduledEventAuditEntry(verb, at, by, reason, json.loads(detail)["source"])
-        for verb, at, by, reason, detail in result.rows
+        (target, ScheduledEventAuditEntry(verb, at, by, reason, json.loads(detail)["source"]))
+        for target, verb, at, by, reason, detail in result.rows
     ]
 
 
