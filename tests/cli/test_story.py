@@ -268,8 +268,11 @@ def test_no_consumer_is_said_to_lack_an_event_whose_inbox_row_may_be_purged(both
     [id_] = shelf.outbox(1)
     shelf.inbox(id_, "p", consumer="inventory.other")
     assert "Not received yet by inventory.stock" in bothends("trace", id_)
-    shelf.sql("update {s}.consumers set purged_until = {unix}")
+    shelf.sql("update {s}.consumers set purged_until = {unix}, seen_at = {in:day_s}", day_s=86_400)
     assert "No unfinished work" in bothends("trace", id_)
+    shelf.sql("update {s}.consumers set paused = true")
+    assert bothends("trace", id_).startswith("The search was incomplete")
+    assert "inventory.stock is not reading" in bothends.err
 
 
 def test_a_message_behind_a_dead_letter_and_an_event_that_the_broker_rejects(bothends, shelf):

@@ -437,7 +437,7 @@ class StorySearch:
     def _add_unreceived(self) -> None:
         sent = {event.id: (event.added, event.entries) for event in self._events.values() if event.added}
         for database, services in list(self._services.items()):
-            for id, entry in self._try(database, partial(find_unreceived, self._console, database, services, sent)):
+            for id, entry in self._try(database, partial(find_unreceived, self._console, database, services, sent, self._note)):
                 self._events[id].entries.append({"service": database.name, **entry})
 
     def roots(self) -> list[str]:

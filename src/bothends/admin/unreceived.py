@@ -1,6 +1,6 @@
 """Finds the consumers that have a handler for an event of a story, but no record of that event."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.trace import Entry, time_of
@@ -14,9 +14,10 @@ def find_unreceived(
     database: AdminDatabase,
     services: Iterable[Service],
     events: Mapping[str, tuple[Entry, Sequence[Entry]]],
+    note: Callable[[str], object],
 ) -> list[tuple[str, Entry]]:
     """Returns (id, entry) for each event that a consumer of these services has yet to receive. ``events`` has each event's
-    entry from its outbox or the log, and all its entries.
+    entry from its outbox or the log, and all its entries. ``note`` is called for a consumer of which that cannot be known.
 
     A consumer without an inbox records nothing, and one with a ``format`` may know the event by another id. Both are left out.
     """
@@ -31,7 +32,7 @@ def find_unreceived(
                 if _expects(consumer, added)
                 and not any(entry.get("consumer") == name and entry["where"] != "effect" for entry in entries)
             }
-            for id, reason in _explain(database, consumer, row, lacking).items() if lacking else ():
+            for id, reason in _explain(database, consumer, row, lacking, note).items() if lacking else ():
                 about = {"consumer": name, "source": lacking[id]["source"], "reason": reason, "at": None}
                 found.append((id, {"where": "not received", **about}))
     return found
@@ -59,7 +60,11 @@ def _expects(consumer: Consumer, added: Entry) -> bool:
 
 
 def _explain(
-    database: AdminDatabase, consumer: Consumer, row: StoredConsumer | None, lacking: dict[str, Entry]
+    database: AdminDatabase,
+    consumer: Consumer,
+    row: StoredConsumer | None,
+    lacking: dict[str, Entry],
+    note: Callable[[str], object],
 ) -> dict[str, str]:
     """Returns the likely reason for each event that the consumer lacks. Leaves out events that it has skipped on purpose, and
     events that are so old that their inbox rows may have been purged."""
@@ -69,4 +74,9 @@ def _explain(
         return {} if consumer.start == "latest" else dict.fromkeys(lacking, "never_started")
     dropped = database.ask(traces.dropped_ids(admin, row.id, list(lacking)))
     reason = "paused" if state.paused else "no_worker" if state.seen_age_s > WORKER_GONE_S else "in_transit"
+    if reason != "in_transit" and any(time_of(added) <= state.purged_until_s for added in lacking.values()):
+        note(
+            f"{row.name} is not reading, and its purged inbox cannot show whether it has received an old event; "
+            "`bothends status` shows its lag"
+        )
     return {id: reason for id, added in lacking.items() if id not in dropped and time_of(added) > state.knows_since_s}

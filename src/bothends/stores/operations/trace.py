@@ -121,6 +121,7 @@ class ConsumerReadingState(NamedTuple):
     seen_age_s: float
     knows_since_s: float
     """The Unix time up to which the consumer may have skipped events at its first start, or its inbox rows may be purged."""
+    purged_until_s: float
 
 
 class TracedEventContent(NamedTuple):
@@ -238,7 +239,9 @@ def reading_state(texts: SqlBuilder, consumer: int) -> Steps[ConsumerReadingStat
     if not result.rows:
         return None
     paused, seen_age_s, purged_until_s, started_s = result.rows[0]
-    return ConsumerReadingState(bool(paused), float(seen_age_s), max(float(purged_until_s), float(started_s)))
+    return ConsumerReadingState(
+        bool(paused), float(seen_age_s), max(float(purged_until_s), float(started_s)), float(purged_until_s)
+    )
 
 
 def unpublished_ids(texts: AdminSteps, ids: Sequence[str]) -> Steps[list[str]]:
