@@ -40,6 +40,7 @@ from bothends.features.wiring import status_hooks
 from bothends.message import RecordPosition
 from bothends.service.application import of
 from bothends.stores import troubles
+from bothends.stores.fetched_ages import MessageAge
 from bothends.stores.troubles import HealthProblem
 from bothends.testing.clock import earlier
 from tests.admin.shelf import Shelf
@@ -479,7 +480,7 @@ def test_a_trouble_that_nobody_clears_ends_unless_it_is_still_true(
 def test_restarts_are_no_progress(shelf: Shelf, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     shelf.consumer()
     shelf.sql("update {s}.consumers set started_at = {now}, seen_at = {in:day_s}", day_s=86_400)
-    monkeypatch.setattr("bothends.admin.lag._waited_s", lambda *_: 3_600.0)
+    monkeypatch.setattr("bothends.admin.lag._read_ages", lambda *_: [MessageAge(TOPIC, 3_600.0, None)])
     [consumer] = shelf.run(status.consumer_status(shelf.admin))
     with closing(open_broker(f"embedded:///{tmp_path}/log.db")) as broker:
         broker.create_topic(TOPIC, 1)

@@ -79,7 +79,7 @@ def test_parked_messages_are_counted_beyond_their_default_limit(bothends, shelf,
     assert bothends.json("keys", "list")[0]["capped"] == ["waiting"]
     assert re.search(r"waiting +10000\+\n", bothends("keys", "show", "1", "--consumer", "stock"))
     monkeypatch.setattr("bothends.admin.consumer_numbers.SCAN_MAX", 20)
-    assert bothends.json("status")["consumers"][0]["capped"] == ["parked"]
+    assert bothends.json("status")["consumers"][0]["capped"] == ["parked", "due"]
 
 
 def test_forget_does_not_understate_what_it_removes(bothends, shelf, project):
