@@ -482,6 +482,7 @@ def test_restarts_are_no_progress(shelf: Shelf, tmp_path: Path, monkeypatch: pyt
     shelf.sql("update {s}.consumers set started_at = {now}, seen_at = {in:day_s}", day_s=86_400)
     monkeypatch.setattr("bothends.admin.lag._read_ages", lambda *_: [MessageAge(TOPIC, 3_600.0, None)])
     [consumer] = shelf.run(status.consumer_status(shelf.admin))
+    consumer["long_runs"] = []
     with closing(open_broker(f"embedded:///{tmp_path}/log.db")) as broker:
         broker.create_topic(TOPIC, 1)
         _add_lag(consumer, broker, [], patience_s=600)

@@ -180,9 +180,10 @@ class StorySearch:
         """Returns each event with this key once, in order of time, and the first event of each saga instance with this key."""
         self._key = shown(key)
         events: dict[str, EventFoundByKey] = {}
+        sources = [service.source for service in self._console.app.services]
         for database in list(self._services):
             prefixes = self._console.prefixes(database) if self._for_page else None
-            for event in self._ask(database, partial(trace.key_in_tables, key=key, prefixes=prefixes)):
+            for event in self._ask(database, partial(trace.key_in_tables, key=key, prefixes=prefixes, sources=sources)):
                 events.setdefault(event.id, event)
         # An entry from the broker's log replaces one from a table, since it has the position.
         events |= {event.id: event for event in trace.key_in_log(self._console, self._reachable(), key, log, self._note)}

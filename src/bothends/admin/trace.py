@@ -119,10 +119,12 @@ def content(admin: AdminSteps, event_id: str, entry: dict[str, Any]) -> Steps[di
     return {"body": stored.body, "headers": [[name, as_text(value) or shown(value)] for name, value in headers]}
 
 
-def _find_waiting(admin: AdminSteps, key: bytes, prefixes: tuple[str, ...]) -> Steps[list[EventFoundByKey]]:
+def _find_waiting(
+    admin: AdminSteps, key: bytes, prefixes: tuple[str, ...], sources: Sequence[str]
+) -> Steps[list[EventFoundByKey]]:
     """Returns the events of ``key`` that are found without reading a whole table: the latest of the outbox, parked ones, and
     open dead letters."""
-    events = yield from traces.key_in_latest_rows(admin, key)
+    events = yield from traces.key_in_latest_rows(admin, key, sources)
     consumers = yield from recorded(admin.table)
     notes = yield from carried_to_show(admin, consumers)
     for consumer in consumers:
@@ -133,9 +135,12 @@ def _find_waiting(admin: AdminSteps, key: bytes, prefixes: tuple[str, ...]) -> S
     return events
 
 
-def key_in_tables(admin: AdminSteps, key: bytes, prefixes: tuple[str, ...] | None) -> Steps[list[EventFoundByKey]]:
-    """Returns the events of ``key`` in one database. Reads whole tables, unless ``prefixes`` names the consumers to search."""
-    return traces.key_in_all_tables(admin, key) if prefixes is None else _find_waiting(admin, key, prefixes)
+def key_in_tables(
+    admin: AdminSteps, key: bytes, prefixes: tuple[str, ...] | None, sources: Sequence[str]
+) -> Steps[list[EventFoundByKey]]:
+    """Returns the events of ``key`` in one database. Reads whole tables, unless ``prefixes`` names the consumers to search.
+    Scheduled events are then returned only from ``sources``."""
+    return traces.key_in_all_tables(admin, key) if prefixes is None else _find_waiting(admin, key, prefixes, sources)
 
 
 def key_in_log(

@@ -87,7 +87,8 @@ def test_calls_and_events_are_named_without_the_group_prefix(old):
     old.work()
     assert keys == [effect_key(old.consumer.name, "orders", id, "charge")]
     assert emitted == [derived_id("orders", id, old.consumer.name, 0)]
-    assert [id_name for _, id_name in old.run(read_consumers(old.store.admin))] == [old.consumer.name]  # for `trace`
+    traced = {consumer.name: id_name for consumer, id_name in old.run(read_consumers(old.store.admin))}
+    assert traced[f"prod.{old.consumer.name}"] == old.consumer.name
 
 
 @pytest.mark.parametrize("had_format", [True, False])

@@ -326,16 +326,18 @@ def key_in_all_tables(texts: SqlBuilder, key: bytes) -> Steps[list[EventFoundByK
     return list(events.values())
 
 
-def key_in_latest_rows(texts: SqlBuilder, key: bytes) -> Steps[list[EventFoundByKey]]:
-    """Returns the events of ``key`` among the latest ``SCAN_MAX`` rows of the outbox, as many held and delayed ones, and the
-    timers."""
+def key_in_latest_rows(texts: SqlBuilder, key: bytes, sources: Sequence[str]) -> Steps[list[EventFoundByKey]]:
+    """Returns the events of ``key`` among the latest ``SCAN_MAX`` rows of the outbox and as many held ones, and among the
+    delayed events and timers of ``sources``."""
     events: list[EventFoundByKey] = []
     for table in ("outbox", "held", "delayed", "timers"):
         chosen = "where key = :key" if table == "timers" else "order by seq desc"
+        own = " and source {text:sources}" if table in ("delayed", "timers") else ""
         rows = yield texts.sql(
-            f"select id, type, time, '{table}' from (select id, type, time, key from {{s}}.{table} {chosen} "
-            f"limit {SCAN_MAX}) latest where key = :key order by time desc limit {_KEY_EVENTS_MAX}",
+            f"select id, type, time, '{table}' from (select id, type, time, key, source from {{s}}.{table} {chosen} "
+            f"limit {SCAN_MAX}) latest where key = :key{own} order by time desc limit {_KEY_EVENTS_MAX}",
             key=key,
+            sources=texts.values(sources),
         )
         events += map(EventFoundByKey._make, rows.rows)
     return events
