@@ -199,6 +199,8 @@ def edit(page: Page) -> None:
 )
 def test_every_act_can_be_carried_out_in_the_browser(shop: Shop, options: dict[str, Any]) -> None:
     posted: list[str] = []
+    # "Retry all" changes nothing once the retry is due.
+    shop.shelf.sql("update {s}.blocked_keys set next_at = {in:hour_s} where state = 'retrying'", hour_s=3_600)
     with browsing(shop, "Unauthorized", **options) as page:
         root = page.url.rstrip("/")
         page.on("request", lambda sent: posted.append(sent.url.removeprefix(root)) if sent.method == "POST" else None)
