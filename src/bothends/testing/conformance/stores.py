@@ -104,6 +104,22 @@ class SqlDialectConformance(StoreConformanceBase):
         matches = [part for part in ("50", "% O", "Off", "off", "5_", "5%f") if work.rows(query, part=part)]
         assert matches == ["50", "% O", "Off"]
 
+    @pytest.mark.parametrize(("value", "found"), [('{"a":"x","b":"y"}', "y"), ('{"a":"x"}', ""), ("damaged", "")])
+    def test_an_attribute_is_read_from_json(self, work: Work, value: str, found: str) -> None:
+        """Fails: ``bothends trace`` misses the events that an event has caused, or stops at a damaged row."""
+        admin = work.store.admin
+        work.do(admin.insert_new(_INSERT, value=value))
+        [(attribute,)] = work.rows(admin.write(f"select {admin.attribute('value', 'b')} from {{s}}.meta where name = 'a'"))
+        assert (attribute or "") == found
+
+    @pytest.mark.parametrize(("count", "end"), [(3, "že"), (400, "aže")])
+    def test_the_last_bytes_of_a_text_are_read(self, work: Work, count: int, end: str) -> None:
+        """Fails: retrying messages are not grouped by their errors."""
+        admin = work.store.admin
+        work.do(admin.insert_new(_INSERT, value="aže"))
+        [(found,)] = work.rows(admin.write(f"select {admin.last_bytes('value', count)} from {{s}}.meta where name = 'a'"))
+        assert bytes(found) == end.encode()
+
 
 class StoreConformance(
     OutboxConformance,
