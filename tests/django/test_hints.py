@@ -132,7 +132,7 @@ def test_the_dashboard_names_the_rights_that_its_role_lacks_and_works_with_them(
         project.sql(grants("bothends", role, "run"))
         project.python(
             SIGN_IN.replace("anna", "ben") + "assert client.get('/events/api/causes').status_code == 200\n"
-            "assert client.get('/events/api/health').json() == {'ok': True, 'findings': []}"
+            "assert client.get('/events/api/health').json() == {'ok': True, 'findings': [], 'warnings': [], 'muted': []}"
         )
     finally:
         project.sql(f"drop owned by {role}; drop role {role}")
