@@ -4,10 +4,13 @@ from pathlib import Path
 
 import pytest
 
+from bothends.base.codecs.requests import DEADLINE
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
+from bothends.core.limits import AppliedLimit
 from bothends.message import RecordPosition
 from bothends.stores import open_store
+from bothends.stores.rows import pack_headers
 from bothends.stores.steps import run
 from bothends.testing.conformance.members import publish
 from tests.admin.shelf import Shelf
@@ -169,3 +172,16 @@ def test_a_waiting_backlog_is_shown_whatever_the_lag(
     shelf.parked("m1")
     shelf.sql("update {s}.parked set reason = 'waiting'")
     assert "\tno: 1 waiting\t" in bothends("status")
+
+
+def test_a_consumer_that_is_late_for_a_deadline_needs_attention(bothends: Cli, shelf: Shelf) -> None:
+    bothends("topics", "create")
+    shelf.block(state="waiting")
+    shelf.parked("m1")
+    shelf.sql(
+        "update {s}.blocked_keys set line = :line, turn = 1", line=AppliedLimit.of_value("cards", "", is_secret=False).line
+    )
+    headers = pack_headers([(DEADLINE, b"2020-01-01T00:00:00Z")])
+    shelf.sql("update {s}.parked set reason = 'waiting', attempts = 0, headers = :h, parked_at = {ago:s}", h=headers, s=600)
+    shelf.sql("update {s}.consumers set seen_at = {in:day_s}", day_s=86_400)
+    assert "needs attention: inventory.stock (late); " in bothends("status")

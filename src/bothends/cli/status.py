@@ -9,6 +9,7 @@ from datetime import datetime
 import typer
 
 from bothends.admin.console import console
+from bothends.admin.problem_kinds import kind_of_warning
 from bothends.admin.problems import ProblemList, ProblemWatch
 from bothends.admin.running import longest_first, runs, which
 from bothends.admin.status import read
@@ -56,7 +57,8 @@ def status(app: AppArgument = None, app_option: AppOption = None, service: Servi
         else:
             _print_outbox(outbox)
     say()
-    _print_consumers(numbers, found.findings, app or app_option)
+    delays = [warning for warning in found.warnings if kind_of_warning(warning.kind).alert != "never"]
+    _print_consumers(numbers, found.findings + delays, app or app_option)
     for consumer in numbers["consumers"]:
         _print_details(consumer)
     _print_ignored_types(numbers["consumers"])
@@ -90,12 +92,12 @@ def _print_outbox(outbox: OutboxStatus) -> None:
     )
 
 
-def _print_consumers(numbers: AppStatus, findings: Sequence[HealthProblem], app: str | None) -> None:
+def _print_consumers(numbers: AppStatus, problems: Sequence[HealthProblem], app: str | None) -> None:
     """Prints the table of consumers, and names those that need attention or that no worker of this application serves. The
-    table begins with the consumers that have findings, and then with those that have the most waiting messages."""
+    table begins with the consumers that have problems, and then with those that have the most waiting messages."""
     kinds: dict[str, dict[str, None]] = {consumer["consumer"]: {} for consumer in numbers["consumers"]}
-    for finding in findings:
-        kinds.get(finding.where, {})[finding.kind] = None
+    for problem in problems:
+        kinds.get(problem.where, {})[problem.kind] = None
     if troubled := [f"{name} ({', '.join(found)})" for name, found in kinds.items() if found]:
         say(f"needs attention: {_first_names(troubled)}; {copyable('`bothends health`', app)} shows what to do")
     table(
