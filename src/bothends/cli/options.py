@@ -20,6 +20,7 @@ AppOption = Annotated[
     ),
 ]
 ServiceOption = Annotated[str | None, typer.Option("--service", help="Restrict the command to this service.")]
+ConsumerName = Annotated[str, typer.Argument(metavar="CONSUMER", help="The consumer's name, as service.consumer.")]
 Json = Annotated[bool, typer.Option("--json", help="Print one JSON document instead of text.")]
 Yes = Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation. Required if there is no terminal.")]
 By = Annotated[str | None, typer.Option("--by", help="Your name, for the audit log. Defaults to the operating system user.")]
