@@ -1,13 +1,21 @@
 """What operators see of sagas, and what they can do."""
 
+import time
 from contextlib import closing
 from dataclasses import make_dataclass
+from types import SimpleNamespace
 
 import pytest
 
 from bothends import Service
+from bothends.admin import status
+from bothends.admin.console import console
+from bothends.admin.problems import ProblemWatch
 from bothends.base.codecs.requests import FailureReply
+from bothends.brokers.contract import Outgoing
+from bothends.features.wiring import status_hooks
 from bothends.stores import open_store
+from bothends.testing.conformance.members import publish
 from tests.cli.conftest import Cli
 from tests.features.sagas import trips
 from tests.features.sagas.trips import HOUR, Book, Booked, Cancelled, Free, Full, Wanted, declare
@@ -263,3 +271,37 @@ def test_instances_are_listed_by_how_and_when_they_ended(world, bothends, monkey
     monkeypatch.setattr("bothends.features.sagas.ended_instances.COUNT_MAX", 1)
     bothends("sagas", "list", "--since", "1d")
     assert "some may be missing" in bothends.err
+
+
+@pytest.mark.parametrize("ends_at_start", [False, True])
+def test_late_events_do_not_change_when_an_instance_ended(world, bothends, monkeypatch, ends_at_start):
+    def ending():
+        [instance] = bothends.json("sagas", "list", "--status", "aborted", "--until", "5h")
+        return instance["ended_at"], instance["ended_by"]
+
+    monkeypatch.setattr("bothends.service.sagas.handler.TIMELINE_MAX", 4)
+    if ends_at_start:
+        world.add(Cancelled("t"))
+    world.add(Wanted("t", "ab"))
+    if not ends_at_start:
+        world.answer(Book("a"), Booked())
+        world.answer(Book("b"), Full())
+    world.h.advance(10 * HOUR)
+    before = ending()
+    for _ in range(5):
+        world.add(Cancelled("t"))
+        assert ending() == before
+    assert len(bothends.json("sagas", "show", "trips", "t")["timeline"]) == 4
+
+
+@pytest.mark.parametrize(("options", "is_late"), [({}, False), ({"alert_late_s": 60}, True)])
+def test_a_saga_is_late_after_its_own_threshold(world, bothends, monkeypatch, options, is_late):
+    monkeypatch.setattr(trips, "travel", declare(**options)[0])
+    now_s = time.time()
+    with console(None) as session:
+        publish(session.broker(trips.travel), [Outgoing("trips", b"t", b"{}", [])])
+        world.h.connection().execute(open_store(world.url).admin.write("update {s}.consumers set seen_at = {now}"))
+        monkeypatch.setattr("bothends.admin.lag.time", SimpleNamespace(time=lambda: now_s + 300))
+        watch = ProblemWatch(session.app, status_hooks(), clock=iter((0, 30, 60)).__next__)
+        *_, found = (watch.look(status.read(session, None, status_hooks())) for _ in range(3))
+    assert ("late" in [warning.kind for warning in found.warnings]) is is_late

@@ -15,10 +15,11 @@ from bothends.core.times import TIME_MAX
 from bothends.stores.operations.cause_rows import unix_now
 from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.sagas import operations
+from bothends.stores.sagas.instance import ENDED_STATUSES
 from bothends.stores.sagas.instance_rows import SagaRow
 
 Outcome = Literal["finished", "aborted"]
-_STATUSES = {"finished": ("finished",), "aborted": ("aborted", "undoing"), None: ("finished", "aborted", "undoing")}
+_STATUSES = {"finished": ("finished",), "aborted": ("aborted", "undoing"), None: ENDED_STATUSES}
 _PAGE = 100
 _ROUNDING_S = 0.01
 """Seconds by which the time in a timeline may be later than the same time in a column."""
@@ -47,8 +48,8 @@ class EndedInstances(NamedTuple):
 
 def ending_of(row: SagaRow) -> SagaEnding | None:
     """Returns how a saga instance ended, or None if it is still running."""
-    ended = list(takewhile(lambda entry: entry.phase in _STATUSES[None], reversed(row.record.timeline)))
-    if not ended or row.record.instance.status not in _STATUSES[None]:
+    ended = list(takewhile(lambda entry: entry.phase in ENDED_STATUSES, reversed(row.record.timeline)))
+    if not ended or row.record.instance.status not in ENDED_STATUSES:
         return None
     return SagaEnding(row.started_s + ended[-1].at_s, ended[-1].what)
 

@@ -21,7 +21,7 @@ from bothends.service.sagas.machine import IncomingStepReplySignal, SagaDeadline
 from bothends.service.sagas.saga_context import OutgoingSagaMessage, SagaStateChange, SagaStepLookupTable
 from bothends.service.sagas.values import list_readings
 from bothends.stores.sagas import instance_rows
-from bothends.stores.sagas.instance import SagaInstanceState, SagaTimelineEntry, instance_of, message_id
+from bothends.stores.sagas.instance import ENDED_STATUSES, SagaInstanceState, SagaTimelineEntry, instance_of, message_id
 from bothends.stores.sagas.instance_rows import SagaRow
 from bothends.telemetry import logs
 
@@ -183,7 +183,9 @@ def record_change(
     emitted = tuple(item.message.type for item in change.outgoing if item.role == "emit")
     record.instance = change.instance
     record.timeline.append(SagaTimelineEntry(change.now_s, change.what, cause, change.phase, sent, emitted, change.note))
-    del record.timeline[1 : -(TIMELINE_MAX - 1)]
+    # Only the timeline records when an instance ended, so that entry stays when later ones have made it the second.
+    kept = 2 if any(entry.phase in ENDED_STATUSES for entry in record.timeline[1:2]) else 1
+    del record.timeline[kept : kept - TIMELINE_MAX]
     return outbox_rows
 
 

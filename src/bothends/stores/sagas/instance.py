@@ -21,6 +21,7 @@ from msgspec import Struct
 
 OVERDUE_S = 300.0
 """Seconds after which a deadline that has not fired is reported."""
+ENDED_STATUSES = ("finished", "aborted", "undoing")
 PATIENCE_S = 3_600.0
 """Seconds after which a missing start is reported, or a missing answer that has no deadline."""
 Trouble = Literal["undo_failed", "outcome_unknown", "late_success", "step_failed", "unanswered", "overdue", "idle", "unstarted"]
