@@ -2,14 +2,19 @@
 
 import json
 import threading
+import time
 import uuid
 from contextlib import ExitStack, closing, contextmanager
+from types import SimpleNamespace
 
 import pika
 import pytest
 from pika.adapters.thread_safe_connection import Connection
 
 from bothends import ForeignJson, Service, event
+from bothends.admin import metrics, status
+from bothends.admin.console import AdminSession
+from bothends.admin.problems import ProblemWatch
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition
 from bothends.brokers.queue.contract import ConsumerQueueId
@@ -18,6 +23,7 @@ from bothends.engine.worker.fetch_limits import SOON_S, QueuePrefetchSizer
 from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.features import wiring
 from bothends.message import Record, RecordPosition
+from bothends.service.application import of
 from bothends.stores import open_store
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
@@ -81,7 +87,7 @@ def quorum_queue(url, name, bodies):
         channel.queue_declare(name, durable=True, arguments={"x-queue-type": "quorum"})
         try:
             for body in bodies:
-                channel.basic_publish("", name, body)
+                channel.basic_publish("", name, body, pika.BasicProperties(timestamp=int(time.time())))
             until(lambda: channel.queue_declare(name, passive=True).method.message_count == len(bodies))
             yield f"queue:{name}"
         finally:
@@ -103,6 +109,32 @@ def filled(request, topic_prefix):
     }[request.param]
     with closing(open_broker(url)) as broker, make() as topic:
         yield broker, topic
+
+
+@pytest.mark.parametrize(
+    "filled", [pytest.param(name, marks=pytest.mark.needs(name)) for name in ("sqs", "amqp")], indirect=True
+)
+def test_a_backlog_in_a_queue_is_late_also_while_a_long_handler_runs(filled, tmp_path, pg_database, monkeypatch):
+    """The worker has fetched a message that was an hour old, and has been handling it for an hour."""
+
+    def read():
+        return status.read(console, None, hooks)
+
+    post, hooks = Post(tmp_path, *filled), wiring.status_hooks()
+    post.store = open_store(prepared(pg_database))  # A long handler would lock SQLite.
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", post.store.url)
+    monkeypatch.setenv("BOTHENDS_BROKER_URL", post.broker.url)
+    clock = SimpleNamespace(**vars(time) | {"time": lambda: time.time() + 3_600})
+    monkeypatch.setattr("bothends.engine.worker.stall_detector.time", clock)
+    with post.working(), closing(AdminSession(of(post.consumer.service))) as console, closing(post.store.connect()) as db:
+        until(lambda: read()["consumers"][0]["waits"])
+        db.execute(post.store.admin.change("update {s}.runs set opened = {ago:age_s}", age_s=3_600.0))
+        numbers = read()
+        gauges = metrics.gauges(console, numbers, hooks)
+    assert numbers["consumers"][0]["long_runs"]
+    assert gauges["consumer_wait_seconds", post.consumer.name][0] >= 3_600
+    watch = ProblemWatch(console.app, hooks, clock=iter((0, 30)).__next__)
+    assert [[problem.kind for problem in watch.look(numbers).warnings].count("late") for _ in range(2)] == [0, 1]
 
 
 def test_a_busy_worker_leaves_the_backlog_to_others(filled, tmp_path):

@@ -69,7 +69,9 @@ def _add_fetched_age(consumer: ConsumerStatus, database: AdminDatabase, unknown:
     try:
         row = by_name(database.ask(recorded(admin.table)), consumer["consumer"])
         if row is not None and (age := database.ask(fetched_ages.read(admin, row.id))) is not None:
-            waits.add_at_broker(consumer, [age], is_known=True)
+            # This age ended at the fetch. It is out of date only if the whole backlog may be in handlers by now.
+            may_run = consumer["lag"] is None or consumer["lag"] <= consumer["running"]
+            waits.add_at_broker(consumer, [age], is_known=True, may_run=may_run)
     except BothendsError as error:
         unknown.append(unreachable(consumer["consumer"], f"the age of the consumer's backlog is unknown: {error}"))
 

@@ -23,11 +23,11 @@ def in_database(admin: AdminSteps, consumer: int, *, waiting: int, due: int) -> 
     return _longest(waits)
 
 
-def add_at_broker(consumer: ConsumerStatus, ages: Iterable[MessageAge], *, is_known: bool) -> None:
+def add_at_broker(consumer: ConsumerStatus, ages: Iterable[MessageAge], *, is_known: bool, may_run: bool = True) -> None:
     """Adds the ages of the broker's next messages to a consumer's status. Unless the age ``is_known`` in all of its topics,
-    ``oldest_wait_s`` is not set to 0."""
+    ``oldest_wait_s`` is not set to 0. ``may_run`` says whether the ages can be those of messages in handlers."""
     # A broker counts a message until it is acknowledged, but the time in its handler is not a wait.
-    running_s = max((run["age_s"] for run in consumer["long_runs"]), default=0.0)
+    running_s = max((run["age_s"] for run in consumer["long_runs"]), default=0.0) if may_run else 0.0
     waits: list[Wait] = [
         {"place": "broker", "name": topic, "age_s": rounded(max(0.0, age_s - running_s)), "deadline_s": rounded(deadline_s)}
         for topic, age_s, deadline_s in ages
