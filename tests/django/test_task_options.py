@@ -273,3 +273,11 @@ def free(fails):
         class Committing(Cases, TransactionTestCase): ...""",
     )
     assert "Ran 4 tests" in project.manage("test")
+
+
+def test_the_threshold_for_late_calls_applies_to_each_queue(on_sqlite):
+    on_sqlite.settings(backend_with("{'alert_late_s': 60}") + "; TASKS['default']['QUEUES'] = ['default', 'mail']")
+    on_sqlite.migrate()
+    consumers = json.loads(on_sqlite.manage("bothends", "status", "--json"))["consumers"]
+    thresholds = {consumer["consumer"].partition(".")[2]: consumer["alert_late_s"] for consumer in consumers}
+    assert thresholds == {"tasks.default": 60, "tasks.mail": 60}
