@@ -12,6 +12,8 @@ from bothends.admin.health import of_consumer
 from bothends.core.consuming import HandlerTimeout
 from bothends.stores.operations import symptom_rows
 from tests.engine.worker.conftest import Desk
+from tests.features.limits.test_limits import limit, limited
+from tests.waiting import until
 
 SLOW = Retry(attempts=30, first_s=7_200, cap_s=7_200)
 
@@ -108,3 +110,35 @@ def test_each_type_has_its_own_count():
 
     types = symptoms.failing_types([*failed("a", 5), *failed("b", 10), *failed("c", 5), *failed("d", 11)])
     assert [(entry["name"], entry["messages"]) for entry in types] == [("d", 11), ("b", 10)]
+
+
+def fail_behind_a_limit(desk, errors):
+    """Leaves a message for each of the ``errors`` that has failed once, and whose retry waits for a limit. One more message
+    waits behind them for its first attempt."""
+
+    def handler(event, ctx):
+        raise errors[int(event.order)]
+
+    retry = Retry(attempts=30, first_s=1, cap_s=1)
+    desk.declare(handler, retry=retry, effects=True)
+    for number in range(len(errors)):
+        assert desk.deliver(desk.record(f"m{number}", str(number))) == ["parked"]
+    limited(desk, limit(rate="1/d"), handler=lambda event: None, retry=retry)
+    assert desk.deliver(desk.record("takes the slot", "a"), desk.record("new", "b")) == ["processed", "parked"]
+    until(lambda: not desk.retry_keys(forward_s=2))
+    assert set(desk.rows("reason", "parked")) == {("waiting",)}
+
+
+def test_failures_count_while_their_retries_wait_for_a_limit(desk):
+    expected = [Transient("503"), RetryAfter(1), NotSent("451 later"), Greylisted("451 later")]
+    fail_behind_a_limit(desk, [*expected, *[KeyError("template")] * 10])
+    desk.forward(60)
+    [finding] = found(desk)
+    assert (finding.what.startswith("10 messages "), finding.what.endswith("KeyError: 'template'")) == (True, True)
+
+
+def test_retries_at_the_front_of_a_wait_queue_do_not_hide_the_wait_behind_them(desk):
+    fail_behind_a_limit(desk, [Transient("503")] * 21)
+    desk.forward(3_600)
+    [numbers] = desk.run(status.consumer_status(desk.store.admin))
+    assert (numbers["failing"], [wait["age_s"] >= 3_600 for wait in numbers["waits"]]) == ([], [True])

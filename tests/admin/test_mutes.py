@@ -107,7 +107,10 @@ def test_a_new_cause_raises_its_alert_while_the_known_cause_stays_muted(operator
     assert operator.look() == (["dead_letters"], [f"firing {STOCK}/new_cause/bb"])
 
 
-def test_a_mute_of_one_failing_type_does_not_hide_another(operator, shelf):
+@pytest.mark.parametrize("examined", [1_000, 2])
+def test_a_mute_of_one_failing_type_does_not_hide_another(operator, shelf, monkeypatch, examined):
+    monkeypatch.setattr("bothends.stores.operations.symptom_rows.FAILED_MAX", examined)
+
     def fail(id_, type_):
         shelf.parked(id_, id_.encode())
         shelf.sql(
@@ -124,6 +127,8 @@ def test_a_mute_of_one_failing_type_does_not_hide_another(operator, shelf):
     assert operator.look()[0] == []
     fail("m3", "receipt")
     assert operator.look()[0] == ["failing"]
+    operator.mute("failing")
+    assert operator.look()[0] == []
 
 
 def test_applications_that_share_a_database_do_not_share_their_mutes(operator, shelf):

@@ -9,7 +9,7 @@ from bothends.core.display import at_least, capped_names, rounded
 from bothends.service import Consumer
 from bothends.stores.consumers import WORKER_GONE_S, applications, recorded, seen
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations import audit_log, consumer_counts, start_markers, symptom_rows
+from bothends.stores.operations import audit_log, consumer_counts, start_markers
 from bothends.stores.operations.audit_log import last_pause
 from bothends.stores.operations.queries import SCAN_MAX
 from bothends.stores.outages import outage_rows
@@ -70,7 +70,7 @@ def _numbers_of(
         "parked": parked,
         "waiting": waiting,
         "due": due,
-        "failing": symptoms.failing_types((yield from symptom_rows.failed(admin, row.id))) if parked else [],
+        "failing": (yield from symptoms.read_failing(admin, row.id, parked=parked, waiting=waiting)),
         "waits": stored_waits,
         "oldest_wait_s": waits.oldest_s(stored_waits),
         "parked_full": row.parked_full,

@@ -7,7 +7,7 @@ letters are exact.
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from bothends.admin import ignored_types, lag, mutes, running, troubles, waits, warnings
+from bothends.admin import ignored_types, lag, mutes, running, symptoms, troubles, waits, warnings
 from bothends.admin.console import AdminDatabase, AdminSession, WrongTables
 from bothends.admin.consumer_numbers import consumer_status, loops, never_started
 from bothends.admin.health import unreachable
@@ -123,6 +123,7 @@ class _AppStatusBuilder:
         names |= {consumer["group"] for consumer in self._consumers if consumer["consumer"] in names}
         names |= set(map(group_for, names))
         commands = self._find_command_problems()
+        self._add_unmuted_failures()
         abandoned = lag.abandoned(self._brokers, names, self._unknown)
         return {
             **unread(console.app.name, self._unknown),
@@ -135,6 +136,16 @@ class _AppStatusBuilder:
             "commands": [troubles.as_finding(finding) for finding in commands],
             "mutes": mutes.merged(self._mutes),
         }
+
+    def _add_unmuted_failures(self) -> None:
+        muted = {mute["where"]: mute["only"] for mute in mutes.merged(self._mutes) if mute["kind"] == "failing"}
+        for consumer in self._consumers:
+            if consumer["failing"] and (names := muted.get(name := consumer["consumer"])):
+                database = self._consumer_databases[name]
+                try:
+                    database.ask(symptoms.add_unmuted(database.store.admin, consumer, names))
+                except BothendsError as error:
+                    self._unknown.append(unreachable(name, f"the failures that are not muted are unknown: {error}"))
 
     def _find_command_problems(self) -> list[HealthProblem]:
         away = {outbox["name"] for outbox in self._outboxes if "error" in outbox}

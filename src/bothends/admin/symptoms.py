@@ -10,7 +10,11 @@ from bothends.admin.waits import share_of_deadline
 from bothends.base.config.settings import Settings
 from bothends.core.command_texts import argument
 from bothends.core.display import amount, at_least, capped_names, rounded
+from bothends.stores.consumers import by_name, recorded
+from bothends.stores.contract import AdminSteps
+from bothends.stores.operations import symptom_rows
 from bothends.stores.operations.symptom_rows import FAILED_MAX, FailedMessage
+from bothends.stores.steps import Steps
 from bothends.stores.troubles import HealthProblem
 
 MANY, MANY_S, ONE_S = 10, 60.0, 900.0
@@ -21,6 +25,24 @@ _LISTED_MAX = 10
 _ERROR_MAX = 200
 _TREND_S = (20.0, 450.0)
 """The shortest and the longest period in which a backlog must fall."""
+
+
+def read_failing(
+    admin: AdminSteps, consumer: int, *, parked: int, waiting: int, besides: Sequence[str] = ()
+) -> Steps[list[FailingType]]:
+    """Returns a consumer's failing event types and tasks, except those in ``besides``. ``parked`` and ``waiting`` are the
+    counts of its status."""
+    failed = (yield from symptom_rows.failed(admin, consumer, besides=besides)) if parked else []
+    failed += (yield from symptom_rows.failed_behind_limits(admin, consumer)) if waiting else []
+    return failing_types([message for message in failed if message.name not in besides])
+
+
+def add_unmuted(admin: AdminSteps, consumer: ConsumerStatus, muted: Sequence[str]) -> Steps[None]:
+    """Adds the failing types that the ``muted`` ones have crowded out, since only so many messages are examined."""
+    if (row := by_name((yield from recorded(admin.table)), consumer["consumer"])) is not None:
+        others = yield from read_failing(admin, row.id, parked=consumer["parked"], waiting=consumer["waiting"], besides=muted)
+        listed = {entry["name"] for entry in consumer["failing"]}
+        consumer["failing"] += [entry for entry in others if entry["name"] not in listed]
 
 
 def failing_types(failed: Sequence[FailedMessage]) -> list[FailingType]:

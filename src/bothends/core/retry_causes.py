@@ -4,11 +4,14 @@ The cause is stored at the end of the last entry. So a query can read and match 
 """
 
 import json
+import re
 from typing import NamedTuple
 
-END_BYTES = 400
+END_BYTES = 440
 """The number of bytes at the end of a history that contain the cause."""
 _FINGERPRINT = '"fingerprint": "'
+_REASON = re.compile(rb'"reason": "(\w+)", "fingerprint": "')
+_FIELDS = ("reason", "fingerprint", "by")
 
 
 class RetryCause(NamedTuple):
@@ -26,13 +29,20 @@ class RetryCause(NamedTuple):
         return fingerprint + ([] if self.value is None else [f'"by": {json.dumps(self.value)}'])
 
 
-def history_with_cause(history: str, cause: RetryCause) -> str:
-    """Returns the failure history (JSON) with ``cause`` in its last entry. Removes the causes of earlier entries, which
-    ``patterns`` would match too if the last entry is short."""
+def history_with_cause(history: str, cause: RetryCause, reason: str = "handler_error") -> str:
+    """Returns the failure history (JSON) with ``cause`` and ``reason`` in its last entry. Removes the causes of earlier
+    entries, which ``patterns`` would match too if the last entry is short."""
     *earlier, last = json.loads(history)
-    earlier = [{name: value for name, value in entry.items() if name not in ("fingerprint", "by")} for entry in earlier]
-    fields = {"fingerprint": cause.fingerprint} | ({} if cause.value is None else {"by": cause.value})
+    earlier = [{name: value for name, value in entry.items() if name not in _FIELDS} for entry in earlier]
+    fields = {"reason": reason, "fingerprint": cause.fingerprint} | ({} if cause.value is None else {"by": cause.value})
     return json.dumps([*earlier, last | fields], ensure_ascii=False)
+
+
+def reason_in(history_end: bytes | memoryview | None) -> str | None:
+    """Reads the reason of the last failure from the last ``END_BYTES`` of a failure history. A message in a wait queue has it
+    nowhere else. Returns None if a worker of an earlier release stored the failure."""
+    found = _REASON.search(bytes(history_end or b""))
+    return None if found is None else found[1].decode()
 
 
 def cause_in(history_end: bytes | memoryview | None) -> RetryCause:

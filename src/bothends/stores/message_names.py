@@ -45,15 +45,16 @@ def name_in(type: str, stored: str | bytes | memoryview | None) -> str:
         return type
 
 
-def is_named(admin: AdminSteps, name: str, column: Column, table: str = "") -> tuple[str, dict[str, Any]]:
-    """Returns an SQL condition for messages with this task name or event type, and its parameters."""
+def is_named(admin: AdminSteps, name: str, column: Column, table: str = "", *, suffix: str = "") -> tuple[str, dict[str, Any]]:
+    """Returns an SQL condition for messages with this task name or event type, and its parameters, whose names end with
+    ``suffix``."""
     at = f"{table}." if table else ""
     if name_from(TASK_TYPE, name) != name:
-        return f"{at}type = :name", {"name": name}
+        return f"{at}type = :name{suffix}", {f"name{suffix}": name}
     # Both forms end with the name, or begin with its length, so no longer name matches.
     packed = msgspec.msgpack.encode((_HEADER, name.encode())) if column == "headers" else f'"subject":"{name}"'
-    called = f"{at}type in {TASK_TYPES} and {admin.contains(f'{at}{column}', 'packed_name')}"
-    return f"({at}type = :name or {called})", {"name": name, "packed_name": packed}
+    called = f"{at}type in {TASK_TYPES} and {admin.contains(f'{at}{column}', f'packed_name{suffix}')}"
+    return f"({at}type = :name{suffix} or {called})", {f"name{suffix}": name, f"packed_name{suffix}": packed}
 
 
 def is_parked(texts: SqlBuilder, consumer: int, name: tuple[str, str], hash: bytes) -> Steps[bool]:

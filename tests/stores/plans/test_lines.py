@@ -90,9 +90,10 @@ def test_the_symptoms_are_read_from_a_bounded_number_of_rows(store):
                 reads.clear()
                 assert len(run(symptom_rows.wait_queue_heads(store.admin, 2), connection)) == 1
                 assert len(run(symptom_rows.failed(store.admin, 2), connection)) == symptom_rows.FAILED_MAX
+                assert run(symptom_rows.failed_behind_limits(store.admin, 2), connection) == []
                 run(symptom_rows.overdue_s(store.admin, 2), connection)
         costly = [one for one in reads if one.blocks > BLOCKS_MAX or one.rows > ROWS_MAX or one.steps > 5 * STEPS_MAX]
-        assert (len(reads), costly) == (3, []), f"{statistics=}\n" + "\n".join(map(str, costly))
+        assert (len(reads), costly) == (4, []), f"{statistics=}\n" + "\n".join(map(str, costly))
 
 
 @pytest.mark.parametrize("store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)

@@ -289,7 +289,8 @@ class Delivery(msgspec.Struct, eq=False):
         self.preceding_runs = 0
         failure = replace(failure, fingerprint=cause_of_subtype(failure.fingerprint, subtype_of(self.message)))
         if failure.fate == "retry":
-            failure = replace(failure, history=history_with_cause(failure.history, RetryCause(failure.fingerprint, by_value)))
+            cause = RetryCause(failure.fingerprint, by_value)
+            failure = replace(failure, history=history_with_cause(failure.history, cause, failure.reason))
         if self.begun and not (self.doubtful_runs or history_has_run(self.history)):
             failure = replace(failure, history=history_with_not_sent(failure.history))
         self.failure = failure
