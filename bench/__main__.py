@@ -49,6 +49,7 @@ NAMES = (
     "keeping",
     "pinned",
     "dashboard",
+    "health",
     "upgrade",
     "check",
     "scale",

@@ -20,6 +20,8 @@ _SPEED = re.compile(r"(\n## Speed\n(?:[^|#\n].*\n|\n)*)(?:\|.*\n)+")
 """The README up to the first table of that section, and the table."""
 _USUAL_RATE = 1000
 PLOTTED = ("kill", "scale")
+COUNTED = ("health",)
+"""The benches that time nothing, so that their machine and its load do not matter."""
 OWN_PAGES = {"scale": "explanation/scale.md"}
 """Where the figures of a bench are, that has too many for a table."""
 
@@ -87,6 +89,7 @@ def _machine(found: Sequence[dict[str, Any]]) -> str:
             f"{m['python']}, PostgreSQL {m['postgresql']})"
         )
 
+    found = [result for result in found if result["bench"] not in COUNTED] or found
     usual = statistics.mode(map(where, found))
     loads = [result["load"]["mean"] for result in found]
     line = f"Measured on {usual}, at load averages of {min(loads)} to {max(loads)}, which include the benchmarks' own work."

@@ -592,6 +592,20 @@ With {inbox_rows} inbox rows and {dead_letters} dead letters ({consumers} consum
 renders its overview page in {page_ms:spread} ms. Each of the {rounds} requests queried PostgreSQL and Kafka without a cache,
 and no worker was running. The first request after startup also opens the connections, and takes {after_start_ms} ms.
 """,
+    "health": """\
+## The health check with a backlog
+
+The table shows what one reading of `bothends health` asks of PostgreSQL for one consumer, with vacuumed tables and no running
+worker. It counts the statements, also inside functions, and the blocks that they read from tables and indexes. These
+counts do not depend on the machine or its load.
+
+| The messages wait | Statements with {few} | Statements with {many} | Blocks with {few} | Blocks with {many} |
+|---|---|---|---|---|
+| at the PostgreSQL broker | {broker_few_statements} | {broker_many_statements} | {broker_few_blocks} | {broker_many_blocks} |
+| behind a limit | {limit_few_statements} | {limit_many_statements} | {limit_few_blocks} | {limit_many_blocks} |
+
+The broker's backlog is the difference of two offsets. Messages behind a limit are counted, up to {counted_max}.
+""",
     "upgrade": """\
 ## Upgrade
 

@@ -32,6 +32,12 @@ from tests.waiting import HANG_S, until
 pytestmark = pytest.mark.durable
 
 FIGURES = {
+    "health": {
+        f"{place}_{size}_{name}"
+        for place in ("broker", "limit")
+        for size in ("few", "many")
+        for name in ("statements", "blocks")
+    },
     "idempotency": {"bare_us", "by_hand_us", "inbox_us", "copy_us", "ratio", "ask_ms"},
     "latency": {
         f"{source}_{name}"
@@ -206,6 +212,7 @@ GOALS = {
     "scale": [],
     "peers": [50],
     "dashboard": [100],
+    "health": [2],
     "upgrade": [],
     "brokers": [0.6] * 10 + [1.5] * 3,
     "check": [30, 30],
@@ -243,6 +250,7 @@ SMALLER: dict[str, dict[str, Any]] = {
     "baseline": {"COMMIT": "HEAD"},
     "deliveries": {"COMMIT": "HEAD"},
     "dashboard": {"INBOX_QUICK": 1_000},
+    "health": {"FEW": 10, "MANY_QUICK": 100},
     "embedded": {"EVENTS_QUICK": 120, "ALONE_QUICK": 20},
     "peers": {"QUICK": Sizes(backlog=200, live=100, seconds=0.4, warm_seconds=0.1)},
 }
