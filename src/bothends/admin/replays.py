@@ -283,11 +283,15 @@ class ConsumerReplay:
         and a killed worker has handled records beyond it."""
         consumer = self._consumer
         names = {consumer.group, self._declared.name, *consumer.names, *self._declared.aliases}
+        # The copy of an event without a key can be in another partition than the original.
+        earlier = {
+            delivery.name
+            for lag, to in self.partitions
+            for records in pages(self._broker, lag.topic, lag.partition, lag.back(to, _BEFORE_START), to)
+            for delivery in self._decode(records)
+            if _is_handled(delivery, names)
+        }
         for lag, to in self.partitions:
-            before = pages(self._broker, lag.topic, lag.partition, lag.back(to, _BEFORE_START), to)
-            earlier = {
-                delivery.name for records in before for delivery in self._decode(records) if _is_handled(delivery, names)
-            }
             for records in pages(self._broker, lag.topic, lag.partition, to, lag.high):
                 deliveries = self._decode(records)
                 handled = [delivery for delivery in deliveries if _is_handled(delivery, names)]

@@ -5,6 +5,7 @@ from dataclasses import make_dataclass
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from bothends import Permanent, Retry, event
 from bothends.admin import replays
@@ -330,7 +331,7 @@ def test_the_preview_says_what_the_inbox_cannot_prove(ends, monkeypatch):
     assert "has no inbox" in " ".join(preview(ends)["warnings"])
 
 
-@pytest.mark.parametrize("copy", ["resent", "published twice"])
+@pytest.mark.parametrize("copy", ["resent", "published twice", "in other partitions"])
 def test_a_later_copy_of_an_event_from_before_the_start_stays_a_duplicate(ends, monkeypatch, copy):
     first_run(ends, "a1")
     add_later(ends, "b1")
@@ -339,7 +340,10 @@ def test_a_later_copy_of_an_event_from_before_the_start_stays_a_duplicate(ends, 
         monkeypatch.setattr(replays, "_BEFORE_START", 0)
         ends.resend()
     else:
-        publish(ends, next(record for record in records(ends) if dict(record.headers)["ce_id"] == b"a1"))
+        original = next(record for record in records(ends) if dict(record.headers)["ce_id"] == b"a1")
+        # A copy of an event without a key can go to any partition.
+        for key in [original.key] if copy == "published twice" else [b"b", b"c", b"d"]:
+            publish(ends, replace(original, key=key))
     add_later(ends, "c1")
     again(ends, to=start)
     assert (replayed(ends), ends.dead()) == (["b1", "c1"], [])
