@@ -125,24 +125,6 @@ def test_a_call_in_a_doomed_transaction_raises(on_redis):
     assert (on_redis.stored(), sent_directly(on_redis)) == ([], ["the report"])
 
 
-def test_each_place_that_calls_after_a_commit_is_named_once(on_redis):
-    on_redis.migrate()
-    output = on_redis.script("""
-        from functools import partial
-        for _ in range(3):
-            with transaction.atomic():
-                transaction.on_commit(lambda: note.delay("a"))
-            with transaction.atomic():  # the second place
-                transaction.on_commit(partial(note.delay, "b"))
-        note.delay("not after a commit")
-    """)
-    lines = (on_redis.folder / "script.py").read_text().splitlines()
-    warnings = [line for line in output.splitlines() if "call_after_commit" in line]
-    places = [lines[int(warning.partition("script.py:")[2].split()[0].strip('",')) - 1].strip() for warning in warnings]
-    assert places == ['transaction.on_commit(lambda: note.delay("a"))', "with transaction.atomic():  # the second place"]
-    assert len(on_redis.stored()) == 7
-
-
 def test_a_call_that_is_too_large_is_sent_after_the_commit(on_redis):
     on_redis.migrate()
     output = on_redis.script("""

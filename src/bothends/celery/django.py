@@ -1,24 +1,21 @@
 """Lets Celery calls join Django's open transaction, and turns ``delay_on_commit`` into such a call."""
 
-import os
 import sys
-import sysconfig
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
-from traceback import walk_stack
 from typing import Any, NamedTuple
 
 from celery.contrib.django.task import DjangoTask
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
 
+from bothends.celery.commit_callbacks import noting_places, place_of_running_callback
 from bothends.celery.inbox_task import InboxTask
+from bothends.celery.overrides import find_call_override
 from bothends.celery.sending import IS_FOR_COMMIT, sender_of, switched_on
 from bothends.celery.transactions import CallerTransactions
 from bothends.django.conf import configured, database_url
 from bothends.errors import NoTransaction
-
-_PACKAGES = [sys.modules[name].__path__[0] + os.sep for name in ("bothends", "celery", "django")]
-_LIBRARIES = (*_PACKAGES, *map(sysconfig.get_path, ("stdlib", "purelib", "platlib")))
 
 
 class _UncommittedCall(NamedTuple):
@@ -67,12 +64,7 @@ class DjangoTransactions(CallerTransactions):
         return connection is not None
 
     def find_commit_callback(self) -> str | None:
-        frames = list(walk_stack(sys._getframe()))
-        if not any(frame.f_code.co_name == "run_and_clear_commit_hooks" for frame, _ in frames):
-            return None
-        # A callback such as ``partial(task.delay)`` has no frame of its own. This then finds where its transaction ends.
-        places = (f"{frame.f_code.co_filename}:{line}" for frame, line in frames)
-        return next((place for place in places if not place.startswith(_LIBRARIES)), "the end of a request")
+        return place_of_running_callback()
 
     @contextmanager
     def begin(self, task: str) -> Iterator[Any]:
@@ -94,12 +86,15 @@ def _connection_with_outbox() -> Any:
 
 
 def _joining(on_commit_method: Callable[..., None], name: str) -> Callable[..., None]:
-    """Wraps ``delay_on_commit`` or ``apply_async_on_commit``, so that it calls the method ``name`` inside the transaction."""
+    """Wraps ``delay_on_commit`` or ``apply_async_on_commit``, so that it calls the method ``name`` inside the transaction.
+
+    A task whose class may take a lock in that method is still called after the commit.
+    """
 
     def method(task: Any, *args: Any, **kwargs: Any) -> None:
         sender = sender_of(task.app)
         connection = connections[DEFAULT_DB_ALIAS]  # Celery's method waits for this one, whichever has the outbox
-        if sender is None or not sender.is_active() or _connection_with_outbox() is not connection:
+        if sender is None or not sender.is_active() or _connection_with_outbox() is not connection or find_call_override(task):
             return on_commit_method(task, *args, **kwargs)
         if not connection.needs_rollback:  # otherwise Django would drop the callback too
             with switched_on(IS_FOR_COMMIT):
@@ -111,3 +106,4 @@ def _joining(on_commit_method: Callable[..., None], name: str) -> Callable[..., 
 
 InboxTask.delay_on_commit = DjangoTask.delay_on_commit = _joining(DjangoTask.delay_on_commit, "delay")
 InboxTask.apply_async_on_commit = DjangoTask.apply_async_on_commit = _joining(DjangoTask.apply_async_on_commit, "apply_async")
+BaseDatabaseWrapper.on_commit = noting_places(BaseDatabaseWrapper.on_commit, _UncommittedCall)  # type: ignore[method-assign]

@@ -77,7 +77,7 @@ class CallerTransactions:
         return False
 
     def find_commit_callback(self) -> str | None:
-        """Returns the file and line of the application's code if it is running as a callback after a commit."""
+        """If the calling code is a callback after a commit, returns the file and line that registered it."""
         return None
 
     def begin(self, task: str) -> AbstractContextManager[Any]:
