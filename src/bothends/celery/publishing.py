@@ -7,7 +7,6 @@ import time
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from typing import Any
-from urllib.parse import urlsplit
 
 import msgspec
 from amqp.exceptions import FrameSyntaxError
@@ -17,6 +16,7 @@ from bothends.base.config.urls import mask
 from bothends.brokers.contract import BatchReport, Outgoing, Publisher
 from bothends.celery.calls import PUBLISH_HEADER, decode_call, publish_arguments
 from bothends.celery.database import NAME
+from bothends.celery.risks import broker_risks, task_risks
 from bothends.core.error_texts import describe_error
 from bothends.core.message_names import CELERY_TASK_TYPE, CELERY_TOPICS
 from bothends.core.risks import ConfigurationRisk
@@ -41,7 +41,10 @@ class CeleryBroker:
         self._app = app
 
     def masked_url(self) -> str:
-        return mask(self._app.connection_for_write().as_uri())
+        try:
+            return mask(self._app.connection_for_write().as_uri())
+        except Exception:  # kombu cannot read the URL or load its transport, which ``risks`` reports
+            return f"of {self._app.main or 'the application'}"
 
     def has_topic(self, topic: str) -> bool:
         return topic.startswith(CELERY_TOPICS)
@@ -53,18 +56,17 @@ class CeleryBroker:
         return KombuPublisher(self._app)
 
     def risks(self) -> list[ConfigurationRisk]:
-        broker = self._app.connection_for_write()
+        try:
+            broker = self._app.connection_for_write()
+            risks = list(broker_risks(self._app, broker))
+        except Exception as error:  # a transport whose client is missing can raise anything
+            what = f"kombu cannot use Celery's broker_url: {describe_error(error)}"
+            fix = "correct the URL, or install the broker's client library, such as the package redis"
+            return [ConfigurationRisk("error", "celery-broker", what, fix)]
         if broker.transport_cls == "memory" or self._app.conf.task_always_eager:
             what = "tasks run eagerly or on a broker in memory, so their calls bypass the outbox"
             return [ConfigurationRisk("warning", "celery-bypassed", what, "use those Celery settings only in tests")]
-        risks = []
-        backend = urlsplit(str(self._app.conf.result_backend or ""))
-        default_port = broker.transport.default_port
-        is_same_server = (backend.hostname, backend.port or default_port) == (broker.hostname, broker.port or default_port)
-        if not self._app.conf.task_ignore_result and (backend.scheme == "rpc" or (backend.hostname and is_same_server)):
-            what = "the result backend is on the broker's server, so delay() still blocks or fails while that server is down"
-            fix = "store results elsewhere, or set task_ignore_result; send_task(), groups and chords still need the backend"
-            risks.append(ConfigurationRisk("warning", "celery-result-backend", what, fix))
+        risks += task_risks(self._app)
         try:
             with closing(KombuChannel(self._app)) as channel:
                 risks += channel.durability_risks()
@@ -107,7 +109,8 @@ class KombuChannel:
             try:
                 message, *events = publish_arguments(decode_call(records[index].value or b""))
                 # Without ``mandatory``, RabbitMQ confirms and drops a message whose queue was deleted after its declaration.
-                needs_queue = self._has_confirms and any(isinstance(entity, Queue) for entity in message["declare"])
+                queues = {entity.name for entity in message["declare"] if isinstance(entity, Queue)}
+                needs_queue = self._has_confirms and bool(queues - {message.get("reply_to")})
                 self._producer.publish(**message | {"mandatory": needs_queue})
             except (msgspec.DecodeError, FrameSyntaxError, struct.error, ValueError, TypeError) as error:  # nothing was sent
                 outcomes[index] = PublishError(f"the call cannot be encoded: {error}", blame=Blame.MESSAGE, reason="invalid")
