@@ -179,7 +179,7 @@ def test_an_inbox_task_waits_for_its_database(on_redis, proxy_before):
     proxy.cut("server")
     project.settings(f'DATABASES["default"]["PORT"] = {proxy.addresses["server"].port}')
     project.worker()
-    project.until(lambda: "reject" in project.log())
+    project.until(lambda: "task_waits_for_database" in project.log())
     proxy.restore("server")
     project.until(lambda: project.effects() == ["after the outage"])
 

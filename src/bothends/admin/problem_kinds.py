@@ -360,6 +360,14 @@ SECTIONS: dict[str, tuple[ProblemKind, ...]] = {
             alert="never",
         ),
         ProblemKind(
+            "task_base_displaced",
+            "A Celery task has `base=InboxTask`, and so [runs without the application's own base class]"
+            "(celery.md#base-classes), which may select a tenant. The warning names up to five tasks. It ends a day after a "
+            "Celery worker last started with such a task or received one.",
+            level="warning",
+            alert="never",
+        ),
+        ProblemKind(
             "retry_mode_ignored",
             'A consumer declares `Retry(mode="block")`, which has no effect. Remove `mode=` to end the warning.',
             level="warning",

@@ -16,8 +16,11 @@ from celery.worker.consumer.consumer import logger as consumer_logger
 from kombu.utils.imports import symbol_by_name
 
 from bothends.celery import failures
+from bothends.celery.attempts import note_retrying
+from bothends.celery.base_classes import warn_of_displaced_base
 from bothends.celery.calls import CALL_HEADER, PUBLISH_HEADER
 from bothends.celery.database import KEEP_S, NAME, CeleryDatabase
+from bothends.celery.inbox_task import guard_run
 from bothends.celery.sending import note_replacing, sender_of
 from bothends.stores.common.markers import StandaloneInboxKey
 from bothends.telemetry import logs
@@ -61,17 +64,27 @@ def guard_workers(app: Any, database: CeleryDatabase) -> None:
         return other is app or (sender_of(other) is None and other.conf.broker_read_url == app.conf.broker_read_url)
 
     def guard_tasks(sender: Any, **_: Any) -> None:
-        for task in sender.app.tasks.values() if is_guarded(sender.app) else ():
+        if not is_guarded(sender.app):
+            return
+        sender.app.bothends_time_limits = (sender.time_limit, sender.soft_time_limit)  # the command line may have set them
+        for task in sender.app.tasks.values():
             if "start_strategy" not in vars(task):
                 task.start_strategy = partial(_start_filtering, task.start_strategy, copies)
                 task.Request = _storing_failures(symbol_by_name(task.Request), database)
                 task.replace = note_replacing(task.replace)
+                task.retry = note_retrying(task.retry)
+                guard_run(task)  # Celery does not bind a task that was added directly to its registry
+
+    def check_base_class(sender: Any, **_: Any) -> None:
+        if is_guarded(sender.app):
+            warn_of_displaced_base(sender.app, database)
 
     def store_unknown(sender: Any, message: Any, name: str, **_: Any) -> None:
         if is_guarded(sender.app) and not copies.is_copy(message.headers or {}):
             failures.store(app, database, message, NotRegistered(name), "")
 
     signals.worker_init.connect(guard_tasks, weak=False)
+    signals.worker_ready.connect(check_base_class, weak=False)
     signals.task_unknown.connect(store_unknown, weak=False)
 
 
@@ -91,17 +104,24 @@ def _start_filtering(start: Callable[..., Any], copies: RelayCopyFilter, app: An
 def _storing_failures(request_class: Any, database: CeleryDatabase) -> Any:
     class FailureStoringRequest(request_class):  # type: ignore[misc]
         is_requeued = False
+        has_recovered = False
 
         def reject(self, requeue: bool = False) -> None:
             self.is_requeued = requeue and not self.acknowledged
             super().reject(requeue=requeue)
+
+        def send_event(self, type: str, **fields: Any) -> None:
+            # When a task's process is lost, Celery 5.7 may retry the task, or find that it had succeeded.
+            self.has_recovered |= type in ("task-retried", "task-succeeded")
+            super().send_event(type, **fields)
 
         def on_failure(self, exc_info: Any, *args: Any, **kwargs: Any) -> Any:
             try:
                 return super().on_failure(exc_info, *args, **kwargs)
             finally:  # only now is it known whether Celery has given the message back to the broker
                 error = exc_info.exception.exc if isinstance(exc_info.exception, ExceptionWithTraceback) else exc_info.exception
-                if not self.is_requeued and not isinstance(error, (Retry, Ignore, Terminated, *self.task.throws)):
+                is_expected = isinstance(error, (Retry, Ignore, Terminated, *self.task.throws))
+                if not (self.is_requeued or self.has_recovered or is_expected):
                     failures.store(self.app, database, self.message, error, exc_info.traceback or "")
 
     return FailureStoringRequest

@@ -1,0 +1,209 @@
+"""Runs one attempt of a Celery task in a transaction with its inbox rows, so that the task takes effect once.
+
+An attempt writes up to two rows, whose source is the task's name. Their ids are stored, so their form never changes:
+
+- ``TASK_ID RETRIES NESTING`` records that this attempt has ended. Release 0.4.0 reads and writes only this row.
+- ``TASK_ID - NESTING`` records that the call has taken effect, in whichever attempt. Celery's ``retry_on_worker_lost`` raises
+  the retry count even if the lost process had committed.
+
+``NESTING`` tells a task from its replacement, which has the same task id.
+"""
+
+import time
+from base64 import b64decode, b64encode
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext
+from contextvars import ContextVar
+from datetime import timedelta
+from functools import wraps
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from celery.exceptions import Ignore, Retry
+from kombu import serialization
+
+from bothends.celery import outages
+from bothends.celery.calls import StoredCeleryCall
+from bothends.celery.database import KEEP_S, NAME
+from bothends.celery.sending import RETRIES, CeleryCallSender, sender_of
+from bothends.celery.transactions import use_transaction
+from bothends.errors import ConfigError
+from bothends.stores.caller_transaction import NonSuppressingWrapper, check_commits
+from bothends.stores.faults import DatabaseErrorKind, fault_within
+
+TX: ContextVar[Any] = ContextVar("bothends_celery_task_transaction", default=None)
+"""The session or connection of the running attempt."""
+_ATTEMPT: ContextVar["_InboxAttempt | None"] = ContextVar("bothends_celery_attempt", default=None)
+_RUNS: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
+"""For each request, how often its task has returned. A base class may run the task several times, such as once per tenant."""
+_KEEP = timedelta(seconds=KEEP_S)
+_PASSED_ON: list[str] = []
+"""The stored result of an attempt that has retried or replaced itself. Any other result is ``[content type, base64]``."""
+
+
+def run_once(task: Any, run: Callable[[], Any]) -> Any:
+    """Calls ``run``, which is the code of ``task``, in a transaction. For a duplicate it returns the stored result instead."""
+    sender = sender_of(task.app)
+    if sender is None:
+        raise ConfigError(f"{task.name} uses the inbox, which needs bothends.celery.install, or BOTHENDS['CELERY']")
+    if TX.get() is not None:  # this call is part of an attempt that is running already
+        return run()
+    if task.request.called_directly or task.request.is_eager:
+        with _transaction(task, sender):
+            return run()
+    delivery = task.request_stack.stack[0]
+    runs = _RUNS.get(delivery, 0)
+    value = _InboxAttempt(task, sender, f" #{runs}" if runs else "").run(run)
+    _RUNS[delivery] = runs + 1
+    return value
+
+
+def note_retrying(retry: Callable[..., Any]) -> Callable[..., Any]:
+    """Wraps a task's ``retry``, so that the running attempt also learns of a retry that bypasses the outbox."""
+
+    @wraps(retry)
+    def retrying(*args: Any, **kwargs: Any) -> Any:
+        if (attempt := _ATTEMPT.get()) is not None:
+            attempt.has_retried = True
+        return retry(*args, **kwargs)
+
+    return retrying
+
+
+class _Duplicate(Exception):
+    """Rolls back an attempt whose outcome is stored already. Its argument is the id of the inbox row with that outcome."""
+
+
+class _InboxAttempt:
+    """One delivery of a task's message to a worker."""
+
+    def __init__(self, task: Any, sender: CeleryCallSender, suffix: str) -> None:
+        self._task = task
+        self._sender = sender
+        self._inbox = sender.database.service.inbox
+        request = task.request
+        ending = f"{request.replaced_task_nesting or 0}{suffix}"
+        self._attempt_id, self._call_id = f"{request.id} {request.retries} {ending}", f"{request.id} - {ending}"
+        # A first attempt rarely follows a later one. It saves this query, and finds the row when it tries to write it.
+        self._earlier_ids = [self._call_id] if request.retries else []
+        self._retries: list[StoredCeleryCall] = []
+        self.has_retried = False
+        self._has_started = False
+        self._task_error: Exception | None = None
+        self._has_lost_connection = False
+
+    def run(self, run: Callable[[], Any]) -> Any:
+        began_s = time.monotonic()
+        try:
+            return self._run_or_retry(run)
+        except Exception as error:
+            if self._has_lost_connection if error is self._task_error else outages.is_outage(error):
+                database = self._sender.database
+                outages.wait_and_return(self._task, database, self._attempt_id, error, began_s, has_started=self._has_started)
+            raise
+
+    def _run_or_retry(self, run: Callable[[], Any]) -> Any:
+        retries_token, attempt_token = RETRIES.set(self._retries), _ATTEMPT.set(self)
+        try:
+            return self._run_and_commit(run)
+        except _Duplicate as duplicate:
+            with _transaction(self._task, self._sender) as tx:
+                stored = self._inbox.result(tx, NAME, source=self._task.name, id=duplicate.args[0], type=list[str])
+            return _decode_result(self._task.app, stored)
+        except Retry:
+            self._refuse_outer_transaction()
+            # The task's writes are rolled back. Commit the retry in their place, unless a copy has ended this attempt since.
+            with _transaction(self._task, self._sender) as tx:
+                if self._add(tx, self._attempt_id, result=_PASSED_ON):
+                    self._store_retries()
+            raise
+        finally:
+            RETRIES.reset(retries_token)
+            _ATTEMPT.reset(attempt_token)
+
+    def _run_and_commit(self, run: Callable[[], Any]) -> Any:
+        ignored = None
+        with _transaction(self._task, self._sender) as tx:
+            if not self._add(tx, self._attempt_id):
+                raise _Duplicate(self._attempt_id)
+            for id in self._earlier_ids:
+                if self._is_stored(tx, id):
+                    raise _Duplicate(id)
+            self._has_started = True
+            try:
+                value = run()
+            except Ignore as error:  # ``replace()`` ends this way, after it has added its call to the transaction
+                ignored = error
+            except Exception as error:
+                self._task_error, self._has_lost_connection = error, self._is_own_outage(error, tx)
+                raise
+            self._store_retries()  # the task may have asked for a retry without raising
+            result = _PASSED_ON if ignored else _encode_result(self._task, value)
+            # If the task has caught a PostgreSQL error, this statement fails. The COMMIT would roll back in silence.
+            self._inbox.set_result(tx, NAME, source=self._task.name, id=self._attempt_id, result=result)
+            if not (self._retries or self.has_retried or self._add(tx, self._call_id, result=result)):
+                raise _Duplicate(self._call_id)
+        if ignored:
+            self._refuse_outer_transaction()
+            raise ignored
+        return value
+
+    def _add(self, tx: Any, id: str, **result: Any) -> bool:
+        return self._inbox.add(tx, NAME, source=self._task.name, id=id, keep=_KEEP, **result)
+
+    def _is_stored(self, tx: Any, id: str) -> bool:
+        return self._inbox.state(NAME, source=self._task.name, id=id, tx=tx) != "unseen"
+
+    def _store_retries(self) -> None:
+        for retry in self._retries:
+            self._sender.store(retry, self._task.request.id)
+
+    def _is_own_outage(self, error: Exception, tx: Any) -> bool:
+        """Returns whether the task has failed because it lost ``tx``. If ``tx`` still works, another database has failed."""
+        if isinstance(error, Retry) or fault_within(error) is not DatabaseErrorKind.UNAVAILABLE:
+            return False
+        try:
+            self._is_stored(tx, self._attempt_id)
+        except Exception:  # each driver and ORM has its own error for a broken transaction
+            return True
+        return False
+
+    def _refuse_outer_transaction(self) -> None:
+        """``Retry`` and ``Ignore`` would roll back an enclosing ``atomic()`` block, and the task would end without a trace."""
+        if _begin_of(self._task) is None and self._sender.transactions.current(self._task.name) is not None:
+            raise ConfigError(
+                f"{self._task.name} cannot retry, replace itself or raise Ignore, because its base class runs it in a "
+                "transaction that would then roll back; remove that atomic() block, since the task has its own transaction"
+            )
+
+
+def _begin_of(task: Any) -> Callable[[], Any] | None:
+    return getattr(type(task), "begin", None)
+
+
+@contextmanager
+def _transaction(task: Any, sender: CeleryCallSender) -> Iterator[Any]:
+    begin = _begin_of(task)
+    manager = sender.transactions.begin(task.name) if begin is None else begin()
+    with NonSuppressingWrapper(manager) as tx, nullcontext() if begin is None else use_transaction(tx):
+        check_commits(manager)
+        token = TX.set(tx)
+        try:
+            yield tx
+        finally:
+            TX.reset(token)
+
+
+def _encode_result(task: Any, value: Any) -> list[str]:
+    request = task.request
+    if task.ignore_result and not (request.chain or request.callbacks or request.chord):
+        value = None  # nothing reads it, so it need not be serializable
+    content_type, encoding, data = serialization.dumps(value, task.app.conf.result_serializer)
+    return [content_type, b64encode(data.encode(encoding) if isinstance(data, str) else data).decode()]
+
+
+def _decode_result(app: Any, stored: list[str]) -> Any:
+    if stored == _PASSED_ON:
+        raise Ignore  # returning would report success, while the retry or the replacement is still to come
+    accept = serialization.prepare_accept_content([*app.conf.accept_content, app.conf.result_serializer])
+    return serialization.loads(b64decode(stored[1]), stored[0], "binary", accept=accept)
