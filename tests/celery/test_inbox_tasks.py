@@ -18,6 +18,10 @@ DECLARATIONS = {
         def once(*bases, **options):
             return shared_task(base=type("Base", (*bases, InboxTask), {}), **options)
     """,
+    "option": """
+        def once(*bases, **options):
+            return shared_task(base=bases[0] if bases else None, inbox=True, **options)
+    """,
 }
 IMPORTS = """
 import psycopg
@@ -59,8 +63,8 @@ class InContext(Task):
         return self.run(*args, **kwargs)
 
 class PerTenant(Task):
-    def __call__(self):
-        return [self.run(tenant) for tenant in ("ada", "bob", "cy")]
+    def __call__(self, billed):
+        return [self.run(tenant, billed) for tenant in ("ada", "bob", "cy")]
 
 class Atomic(Task):
     def __call__(self, *args):
@@ -74,7 +78,8 @@ def book():
         raise OSError
 
 @once(PerTenant, typing=False)
-def bill(tenant):
+def bill(tenant, billed):
+    billed.append(tenant)
     effect(f"billed {tenant}")
 
 @once(Atomic, bind=True)
@@ -91,7 +96,7 @@ def test_a_base_class_with_its_own_call_method_keeps_the_guarantee(on_redis, dec
     project.script("""
         for _ in range(2):
             book.apply_async(task_id="book", outbox=False)
-            bill.apply_async(task_id="bill", outbox=False)
+            bill.apply_async([[]], task_id="bill", outbox=False)
             enclosed.apply_async([False], task_id="enclosed", outbox=False)
         enclosed.apply_async([True], outbox=False)
     """)

@@ -1,7 +1,7 @@
 """Guards both ends of a Celery application, which keeps its workers, its beat and its broker.
 
 Calls are stored in the outbox, and the relay publishes them. Celery's workers drop the duplicates that a killed relay sends,
-and store failed tasks as dead letters. An ``InboxTask`` also takes effect only once.
+and store failed tasks as dead letters. A task with ``inbox=True``, or an ``InboxTask``, also takes effect only once.
 """
 
 from importlib.util import find_spec

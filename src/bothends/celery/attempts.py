@@ -6,7 +6,8 @@ An attempt writes up to two rows, whose source is the task's name. Their ids are
 - ``TASK_ID - NESTING`` records that the call has taken effect, in whichever attempt. Celery's ``retry_on_worker_lost`` raises
   the retry count even if the lost process had committed.
 
-``NESTING`` tells a task from its replacement, which has the same task id.
+``NESTING`` tells a task from its replacement, which has the same task id. With ``inbox=True``, a hash of the arguments follows.
+If a base class runs the task several times for one message, the later runs append `` #1``, `` #2`` and so on.
 """
 
 import time
@@ -23,6 +24,7 @@ from celery.exceptions import Ignore, Retry
 from kombu import serialization
 
 from bothends.celery import outages
+from bothends.celery.argument_hash import hash_arguments
 from bothends.celery.calls import StoredCeleryCall
 from bothends.celery.database import KEEP_S, NAME
 from bothends.celery.sending import RETRIES, CeleryCallSender, sender_of
@@ -34,14 +36,15 @@ from bothends.stores.faults import DatabaseErrorKind, fault_within
 TX: ContextVar[Any] = ContextVar("bothends_celery_task_transaction", default=None)
 """The session or connection of the running attempt."""
 _ATTEMPT: ContextVar["_InboxAttempt | None"] = ContextVar("bothends_celery_attempt", default=None)
-_RUNS: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
-"""For each request, how often its task has returned. A base class may run the task several times, such as once per tenant."""
+_RUNS: WeakKeyDictionary[Any, tuple[int, str]] = WeakKeyDictionary()
+"""For each request, how often its task has returned, and the hash of its arguments before the first run could change them. A
+base class may run the task several times, such as once per tenant."""
 _KEEP = timedelta(seconds=KEEP_S)
 _PASSED_ON: list[str] = []
 """The stored result of an attempt that has retried or replaced itself. Any other result is ``[content type, base64]``."""
 
 
-def run_once(task: Any, run: Callable[[], Any]) -> Any:
+def run_once(task: Any, run: Callable[[], Any], *, by_arguments: bool = False) -> Any:
     """Calls ``run``, which is the code of ``task``, in a transaction. For a duplicate it returns the stored result instead."""
     sender = sender_of(task.app)
     if sender is None:
@@ -52,9 +55,11 @@ def run_once(task: Any, run: Callable[[], Any]) -> Any:
         with _transaction(task, sender):
             return run()
     delivery = task.request_stack.stack[0]
-    runs = _RUNS.get(delivery, 0)
-    value = _InboxAttempt(task, sender, f" #{runs}" if runs else "").run(run)
-    _RUNS[delivery] = runs + 1
+    if delivery not in _RUNS:
+        _RUNS[delivery] = (0, f" {hash_arguments(delivery.args, delivery.kwargs)}" if by_arguments else "")
+    runs, arguments = _RUNS[delivery]
+    value = _InboxAttempt(task, sender, arguments, f" #{runs}" if runs else "").run(run)
+    _RUNS[delivery] = (runs + 1, arguments)
     return value
 
 
@@ -77,15 +82,16 @@ class _Duplicate(Exception):
 class _InboxAttempt:
     """One delivery of a task's message to a worker."""
 
-    def __init__(self, task: Any, sender: CeleryCallSender, suffix: str) -> None:
+    def __init__(self, task: Any, sender: CeleryCallSender, arguments: str, run_number: str) -> None:
         self._task = task
         self._sender = sender
         self._inbox = sender.database.service.inbox
-        request = task.request
-        ending = f"{request.replaced_task_nesting or 0}{suffix}"
-        self._attempt_id, self._call_id = f"{request.id} {request.retries} {ending}", f"{request.id} - {ending}"
+        self._attempt_id, self._call_id = _row_ids(task.request, arguments + run_number)
         # A first attempt rarely follows a later one. It saves this query, and finds the row when it tries to write it.
-        self._earlier_ids = [self._call_id] if request.retries else []
+        self._earlier_ids = [self._call_id] if task.request.retries else []
+        if arguments:  # the task may have been an InboxTask when this message was first delivered
+            attempt_id, call_id = _row_ids(task.request, run_number)
+            self._earlier_ids += [attempt_id, call_id] if task.request.retries else [attempt_id]
         self._retries: list[StoredCeleryCall] = []
         self.has_retried = False
         self._has_started = False
@@ -177,6 +183,12 @@ class _InboxAttempt:
             )
 
 
+def _row_ids(request: Any, suffix: str) -> tuple[str, str]:
+    """Returns the ids of the inbox rows for the attempt and for the call."""
+    ending = f"{request.replaced_task_nesting or 0}{suffix}"
+    return f"{request.id} {request.retries} {ending}", f"{request.id} - {ending}"
+
+
 def _begin_of(task: Any) -> Callable[[], Any] | None:
     return getattr(type(task), "begin", None)
 
@@ -185,11 +197,13 @@ def _begin_of(task: Any) -> Callable[[], Any] | None:
 def _transaction(task: Any, sender: CeleryCallSender) -> Iterator[Any]:
     begin = _begin_of(task)
     manager = sender.transactions.begin(task.name) if begin is None else begin()
-    with NonSuppressingWrapper(manager) as tx, nullcontext() if begin is None else use_transaction(tx):
+    with NonSuppressingWrapper(manager) as entered:
         check_commits(manager)
+        tx = getattr(entered, "session", entered)  # ``db.session.begin()`` yields the session's transaction
         token = TX.set(tx)
         try:
-            yield tx
+            with nullcontext() if begin is None else use_transaction(tx):
+                yield tx
         finally:
             TX.reset(token)
 

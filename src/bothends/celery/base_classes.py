@@ -39,7 +39,7 @@ def warn_of_displaced_base(app: Any, database: CeleryDatabase) -> None:
         "task_base_displaced",
         f"InboxTask replaces the Celery application's base class {base.__module__}.{base.__name__}, so these tasks run "
         f"without what that class sets up, such as a tenant or an application context: {shown}",
-        f"give them a base class that inherits from both: class Base({base.__name__}, InboxTask)",
+        "replace base=InboxTask with the task option inbox=True, once all Celery workers have this release of bothends",
     )
     _log.warning("task_base_displaced", effect=problem.what, do=problem.fix)
     renew_at_s = 0.0

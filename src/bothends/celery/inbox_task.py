@@ -1,4 +1,4 @@
-"""Defines the base class of Celery tasks that take effect once, even if their message is delivered again."""
+"""Defines the two ways to declare a Celery task that takes effect once: the option ``inbox=True``, and ``InboxTask``."""
 
 from collections.abc import Callable
 from functools import partial, wraps
@@ -17,6 +17,8 @@ class InboxTask(Task):  # type: ignore[misc]
     does not run again, but returns the stored result, so that a chain continues. An exception or a retry rolls the writes back.
     Messages are acknowledged late, and are delivered again if the worker's process dies. Without Django, give the task the
     option ``begin``, and use ``self.tx``.
+
+    The task option ``inbox=True`` gives the same guarantee, and keeps the application's own base class.
     """
 
     acks_late = True
@@ -32,23 +34,41 @@ class InboxTask(Task):  # type: ignore[misc]
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         return run_once(self, partial(super().__call__, *args, **kwargs))
 
-    @classmethod
-    def bind(cls, app: Any) -> Any:
-        bound = super().bind(app)
-        for task in [task for task in app._tasks.values() if type(task) is cls]:
-            guard_run(task)
-        return bound
-
 
 def guard_run(task: Any) -> None:
-    """Wraps the ``run`` method of an ``InboxTask`` whose class has its own ``__call__``, which may call ``run`` directly."""
-    if not isinstance(task, InboxTask) or type(task).__call__ is InboxTask.__call__ or "bothends_run" in vars(task):
+    """Wraps the ``run`` method of a task with ``inbox=True``, so that the task keeps its base class. Also wraps that of an
+    ``InboxTask`` whose class has its own ``__call__``, which may call ``run`` directly."""
+    has_class = isinstance(task, InboxTask)
+    is_needed = type(task).__call__ is not InboxTask.__call__ if has_class else getattr(task, "inbox", None) is True
+    if not is_needed or "bothends_run" in vars(task):
         return
+    if not has_class:
+        task.acks_late = task.reject_on_worker_lost = True
+        if not hasattr(type(task), "tx"):
+            type(task).tx = InboxTask.tx
     add_autoretry_behaviour(task)  # Celery would add it later, outside the transaction that must store the retry
     run = task.run
 
     @wraps(run)
     def guarded(*args: Any, **kwargs: Any) -> Any:
-        return run_once(task, partial(run, *args, **kwargs))
+        return run_once(task, partial(run, *args, **kwargs), by_arguments=not has_class)
 
     task.run = task.bothends_run = guarded
+
+
+def _guarding(bind: Callable[..., Any]) -> Any:
+    """Wraps ``Task.bind``, which Celery calls for each new task after it has applied ``task_annotations``."""
+
+    @wraps(bind)
+    def bind_and_guard(cls: Any, app: Any) -> Any:
+        bound = bind(cls, app)
+        if issubclass(cls, InboxTask) or getattr(cls, "inbox", None) is True:
+            for task in [task for task in app._tasks.values() if type(task) is cls]:
+                guard_run(task)
+        return bound
+
+    return classmethod(bind_and_guard)
+
+
+# This covers every application, so that a task of one without bothends fails, and does not run unprotected.
+Task.bind = _guarding(Task.bind.__func__)

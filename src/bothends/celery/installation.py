@@ -4,6 +4,7 @@ from typing import Any
 
 from bothends.celery import failures, sending, worker
 from bothends.celery.database import CeleryDatabase
+from bothends.celery.inbox_task import guard_run
 from bothends.celery.publishing import CeleryBroker
 from bothends.celery.transactions import CallerTransactions
 from bothends.errors import ConfigError
@@ -41,3 +42,5 @@ def install(app: Any, service: Service) -> None:
     service.second_broker = CeleryBroker(app)
     sending.intercept_calls(app, database, transactions)
     worker.guard_workers(app, database)
+    for task in app._tasks.values():  # these may be older than the import of bothends; ``app.tasks`` would finalize ``app``
+        guard_run(task)

@@ -82,7 +82,7 @@ class CallerTransactions:
 
     def begin(self, task: str) -> AbstractContextManager[Any]:
         """Returns the transaction for an ``InboxTask`` that has no ``begin`` option."""
-        raise ConfigError(f"{task} is an InboxTask without a transaction; add begin=Session.begin, or begin=engine.begin")
+        raise ConfigError(f"{task} uses the inbox, but has no transaction; add begin=Session.begin, or begin=engine.begin")
 
 
 def _sqlalchemy_transaction(tx: Any) -> Any:
