@@ -28,10 +28,9 @@ class Order(db.Model):
     id = db.Column(db.Integer, primary_key=True)
     has_receipt = db.Column(db.Boolean, default=False)
 
-@celery_app.task
+@celery_app.task(inbox=True, begin=db.session.begin)
 def send_receipt(order):
     db.session.get(Order, order).has_receipt = True
-    db.session.commit()
 """
 
 
