@@ -197,7 +197,7 @@ def test_a_relay_that_cannot_publish_to_celery_never_gets_a_call(on_redis, relea
     project.migrate()
     old_relay = project.relay(**old)
     project.until(lambda: project.sql("select 1 from bothends.relays"))
-    assert "cannot publish to celery" in project.script("note.delay('refused')", status=1)
+    assert "cannot publish to celery" in project.script("with transaction.atomic(): note.delay('refused')", status=1)
     project.relay()
     project.until(lambda: old_relay.poll() is not None)
     project.script("note.delay('sent')")

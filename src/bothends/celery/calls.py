@@ -55,8 +55,9 @@ decode_call = msgspec.msgpack.Decoder(StoredCeleryCall).decode
 class RecordingProducer:
     """Stands in for kombu's ``Producer`` while Celery sends a call, and records the messages instead of publishing them."""
 
-    def __init__(self, producer: Any, task: str) -> None:
+    def __init__(self, producer: Any, task: str, reply_queue: Any = None) -> None:
         self._producer = producer
+        self._reply_queue = reply_queue
         self.call = StoredCeleryCall(uuid7(), task, "", [])
 
     def __getattr__(self, name: str) -> Any:
@@ -76,6 +77,7 @@ class RecordingProducer:
         queues = [entity for entity in entities if isinstance(entity, Queue)]
         if not self.call.messages:
             self.call.queue = queues[0].name if queues else exchange or options.get("routing_key") or ""
+            queues += [] if self._reply_queue is None else [self._reply_queue]
         options |= {
             "exchange": exchange,
             "headers": headers,

@@ -10,13 +10,19 @@ from contextvars import ContextVar
 from functools import cached_property, partial, wraps
 from typing import Any
 
+from celery import signals
 from celery.result import AsyncResult, ResultSet
+from kombu.common import maybe_declare
 
+from bothends.base.config.urls import mask
 from bothends.base.contexts import refuse_in_replayable
 from bothends.celery.calls import CALL_HEADER, PUBLISH_HEADER, RecordingProducer, StoredCeleryCall, publish_arguments
 from bothends.celery.database import CeleryDatabase
+from bothends.celery.overrides import advice_after_commit
+from bothends.celery.results import defer_subscriptions, reply_queue_of
 from bothends.celery.transactions import CallerTransactions
-from bothends.errors import EffectNotAllowed, InvalidEvent, StoreUnavailable
+from bothends.errors import BothendsError, EffectNotAllowed, InvalidEvent
+from bothends.stores.faults import fault_of
 from bothends.telemetry import logs
 
 RETRIES: ContextVar[list[StoredCeleryCall] | None] = ContextVar("bothends_celery_retries", default=None)
@@ -24,7 +30,9 @@ RETRIES: ContextVar[list[StoredCeleryCall] | None] = ContextVar("bothends_celery
 _IS_REPLACING = ContextVar("bothends_celery_replacing", default=False)
 IS_FOR_COMMIT = ContextVar("bothends_celery_on_commit", default=False)
 """While this is set, even a call that bypasses the outbox waits for the commit."""
+_IS_SENDING = ContextVar("bothends_celery_sending", default=False)
 _WARNINGS_MAX = 1_000
+_SENT_DIRECTLY = "it goes straight to the broker, and does not commit or roll back with a transaction"
 _LOST_IN_A_CRASH = "a crash right after the commit loses the call"
 _log = logs.get("celery")
 
@@ -41,6 +49,10 @@ class CeleryCallSender:
     @cached_property
     def _broker(self) -> Any:
         return self.app.connection_for_write()  # never connected: it only holds the parsed URL
+
+    @cached_property
+    def _address(self) -> object:
+        return _address_of(self._broker)
 
     def is_active(self) -> bool:
         """Returns False in the application's own tests. No relay runs there, so calls take their usual way."""
@@ -60,12 +72,19 @@ class CeleryCallSender:
         # ``retry()`` and ``replace()`` raise after they have sent. If an ordinary task calls them inside its own ``atomic()``,
         # that exception would roll the new message back, and the task would end without a trace.
         ends_by_raising = (is_retry or _IS_REPLACING.get()) and retries is None
-        elsewhere = producer.connection if _address_of(producer.connection) != _address_of(self._broker) else None
+        elsewhere = producer.connection if _address_of(producer.connection) != self._address else None
         bypasses = not outbox or elsewhere is not None
-        if not self.is_active() or ends_by_raising or (bypasses and not IS_FOR_COMMIT.get()):
-            return plain(producer, name, message, **options)
-        recorder = RecordingProducer(producer, name)
-        plain(recorder, name, message, **options)
+        is_active = self.is_active()
+        if outbox and (bypasses or ends_by_raising or not is_active):
+            self._log_bypass(name, elsewhere, is_active)
+        reply_queue = reply_queue_of(self.app, message)
+        with switched_on(_IS_SENDING):
+            if not is_active or ends_by_raising or (bypasses and not IS_FOR_COMMIT.get()):
+                if reply_queue is not None:
+                    maybe_declare(reply_queue(producer.channel), retry=True)
+                return plain(producer, name, message, **options)
+            recorder = RecordingProducer(producer, name, reply_queue)
+            plain(recorder, name, message, **options)
         if bypasses:
             self.transactions.defer(task_id, partial(self._publish, recorder.call, elsewhere))
         elif is_retry and retries is not None:
@@ -73,6 +92,41 @@ class CeleryCallSender:
         else:
             self.store(recorder.call, task_id)
         return None
+
+    def _log_bypass(self, task: str, elsewhere: Any, is_active: bool) -> None:
+        """Logs a call that bypasses the outbox without ``outbox=False``. It is a warning if the caller has something to fix."""
+        if is_active and elsewhere is not None:
+            if self._is_new_warning("broker", task):
+                cause = f"its connection is to {mask(elsewhere.as_uri())}, and not to {mask(self._broker.as_uri())}"
+                fix = "remove connection= or producer= from the call, or pass outbox=False"
+                _log.warning("call_bypassed", task=task, cause=cause, effect=_SENT_DIRECTLY, do=fix)
+        else:
+            cause = (
+                "retry() or replace() sends it" if is_active else "Celery is eager, uses memory://, or runs in Django's tests"
+            )
+            if self._is_new_warning(cause, task):
+                _log.info("call_bypassed", task=task, cause=cause, effect=_SENT_DIRECTLY)
+
+    def log_other_application(self, sender: str, properties: dict[str, Any] | None = None, **_: Any) -> None:
+        """Receives ``before_task_publish``, to notice the calls of a Celery application that bothends is not installed in."""
+        if _IS_SENDING.get() or not (properties or {}).get("outbox", True) or not self.is_active():
+            return
+        if self._is_new_warning("application", sender):
+            cause = "it was made through a Celery object that is not the one given to bothends"
+            fix = "call the task through the object given to bothends, or pass outbox=False"
+            _log.warning("call_bypassed", task=sender, cause=cause, effect=_SENT_DIRECTLY, do=fix)
+
+    def check_wait(self, result: Any, timeout: float | None) -> float | None:
+        """Returns the timeout with which to wait for ``result``. Raises EffectNotAllowed if the wait would never end."""
+        if getattr(result, "ignored", False) or not self.transactions.has_uncommitted_call(_task_ids_before(result)):
+            return timeout
+        cause = "its task is sent only when the open transaction commits"
+        fix = "wait for it after the transaction, or send it at once with apply_async(..., outbox=False)"
+        if timeout is None:
+            raise EffectNotAllowed(f"this result would never arrive, because {cause}; {fix}")
+        if self._is_new_warning("wait"):
+            _log.warning("result_before_commit", effect=f"the wait for a result will time out, because {cause}", do=fix)
+        return timeout or 0.001  # before Celery 5.7, 0 means no limit
 
     def store(self, call: StoredCeleryCall, task_id: str) -> None:
         """Adds a call to the outbox, in the caller's transaction if there is one."""
@@ -96,18 +150,21 @@ class CeleryCallSender:
                 _log.warning("call_in_other_database", task=call.task, effect=f"it is stored later, and {_LOST_IN_A_CRASH}")
         else:
             if (place := self.transactions.find_commit_callback()) and self._is_new_warning(place, call.task):
-                fix = "call the task inside the transaction, without on_commit"
+                fix = advice_after_commit(self.app, call.task)
                 _log.warning("call_after_commit", task=call.task, place=place, effect=_LOST_IN_A_CRASH, do=fix)
             self._commit_alone(call)
 
     def _commit_alone(self, call: StoredCeleryCall) -> None:
         try:
             self.database.add_and_commit(self.database.row_of(call))
-        except StoreUnavailable as error:
+        except Exception as error:
+            if not isinstance(error, BothendsError) and fault_of(error) is None:
+                raise  # not about the database, such as a task's soft time limit
             # No transaction depends on this call, so the database is no reason to fail. If the row was committed after all,
             # the relay's message has the same call id, and a worker drops one of the two.
             self._publish(call)
-            _log.warning("call_not_stored", task=call.task, error=error, effect="it was sent straight to the broker")
+            effect = "it was sent straight to the broker"
+            _log.warning("call_not_stored", task=call.task, error=error, effect=effect, do="run `bothends doctor`")
 
     def _publish(self, call: StoredCeleryCall, connection: Any = None) -> None:
         conf = self.app.conf
@@ -138,9 +195,11 @@ def intercept_calls(app: Any, database: CeleryDatabase, transactions: CallerTran
     # Change the object, and not ``app.amqp_cls``, which is pickled with the application.
     app.amqp.__class__ = OutboxAmqp
     vars(app.amqp).pop("send_task_message", None)
-    for result_class, methods in ((AsyncResult, ("get", "wait")), (ResultSet, ("join", "join_native"))):
+    signals.before_task_publish.connect(sender.log_other_application, weak=False)
+    defer_subscriptions(app)
+    for result_class, methods in ((AsyncResult, ("get", "wait")), (ResultSet, ("join", "iter_native"))):
         for method in methods:
-            setattr(result_class, method, _refusing_to_wait(getattr(result_class, method), transactions))
+            setattr(result_class, method, _checking_wait(getattr(result_class, method), sender))
 
 
 def note_replacing(replace: Callable[..., Any]) -> Callable[..., Any]:
@@ -154,15 +213,10 @@ def note_replacing(replace: Callable[..., Any]) -> Callable[..., Any]:
     return replacing
 
 
-def _refusing_to_wait(wait: Callable[..., Any], transactions: CallerTransactions) -> Callable[..., Any]:
+def _checking_wait(wait: Callable[..., Any], sender: CeleryCallSender) -> Callable[..., Any]:
     @wraps(wait)
-    def waiting(result: Any, *args: Any, **kwargs: Any) -> Any:
-        if transactions.has_uncommitted_call(_task_ids_before(result)):
-            raise EffectNotAllowed(
-                "this result would never arrive, because its task is sent only when the open transaction commits; wait for it "
-                "after the transaction, or send it at once with apply_async(..., outbox=False)"
-            )
-        return wait(result, *args, **kwargs)
+    def waiting(result: Any, timeout: float | None = None, *args: Any, **kwargs: Any) -> Any:
+        return wait(result, sender.check_wait(result, timeout), *args, **kwargs)
 
     return waiting
 
@@ -180,9 +234,10 @@ def _task_ids_before(result: Any) -> Iterator[str]:
 
 def _address_of(connection: Any) -> object:
     """Returns what tells the application's broker from one that a caller has chosen with ``connection=`` or ``producer=``."""
-    # kombu fills in the defaults, and rewrites ``localhost``, when a connection is opened.
-    host = "127.0.0.1" if connection.hostname in (None, "localhost") else connection.hostname
-    return connection.alt or (host, connection.port or connection.transport.default_port, connection.virtual_host or "/")
+    # Celery's pool builds its connections from these fields, which have the transport's defaults, such as the port for TLS.
+    fields = connection.info()
+    host = "127.0.0.1" if fields["hostname"] == "localhost" else fields["hostname"]  # as kombu does when it connects
+    return connection.alt or (host, fields["port"], fields["virtual_host"])
 
 
 @contextmanager
