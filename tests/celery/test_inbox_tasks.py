@@ -62,10 +62,6 @@ class InContext(Task):
     def __call__(self, *args, **kwargs):
         return self.run(*args, **kwargs)
 
-class PerTenant(Task):
-    def __call__(self, billed):
-        return [self.run(tenant, billed) for tenant in ("ada", "bob", "cy")]
-
 class Atomic(Task):
     def __call__(self, *args):
         with transaction.atomic():
@@ -76,11 +72,6 @@ def book():
     effect("booked")
     if is_first("book"):
         raise OSError
-
-@once(PerTenant, typing=False)
-def bill(tenant, billed):
-    billed.append(tenant)
-    effect(f"billed {tenant}")
 
 @once(Atomic, bind=True)
 def enclosed(self, retries):
@@ -96,13 +87,12 @@ def test_a_base_class_with_its_own_call_method_keeps_the_guarantee(on_redis, dec
     project.script("""
         for _ in range(2):
             book.apply_async(task_id="book", outbox=False)
-            bill.apply_async([[]], task_id="bill", outbox=False)
             enclosed.apply_async([False], task_id="enclosed", outbox=False)
         enclosed.apply_async([True], outbox=False)
     """)
     project.worker("--concurrency", "1")
     project.until(lambda: succeeded(project, "enclosed") == 2)
-    assert project.effects() == ["billed ada", "billed bob", "billed cy", "enclosed"]
+    assert project.effects() == ["enclosed"]
     assert (project.stored(), runs(project, "book")) == (["book"], 1)
     project.relay()
     project.until(lambda: succeeded(project, "book") and dead(project))

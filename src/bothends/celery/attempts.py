@@ -7,9 +7,11 @@ An attempt writes up to two rows, whose source is the task's name. Their ids are
   the retry count even if the lost process had committed.
 
 ``NESTING`` tells a task from its replacement, which has the same task id. With ``inbox=True``, a hash of the arguments follows.
-If a base class runs the task several times for one message, the later runs append `` #1``, `` #2`` and so on.
+A retry that is requested after the commit starts a new round of the call, whose number follows the dash: ``-1``, ``-2``.
 """
 
+import inspect
+import sys
 import time
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator
@@ -36,9 +38,10 @@ from bothends.stores.faults import DatabaseErrorKind, fault_within
 TX: ContextVar[Any] = ContextVar("bothends_celery_task_transaction", default=None)
 """The session or connection of the running attempt."""
 _ATTEMPT: ContextVar["_InboxAttempt | None"] = ContextVar("bothends_celery_attempt", default=None)
-_RUNS: WeakKeyDictionary[Any, tuple[int, str]] = WeakKeyDictionary()
-"""For each request, how often its task has returned, and the hash of its arguments before the first run could change them. A
-base class may run the task several times, such as once per tenant."""
+_HAS_RETURNED: WeakKeyDictionary[Any, bool] = WeakKeyDictionary()
+"""For each request that has started an attempt in this process, whether an attempt has returned to its base class."""
+_ROUND_HEADER = "bothends_round"
+_HASH_PROPERTY = "bothends_arguments"
 _KEEP = timedelta(seconds=KEEP_S)
 _PASSED_ON: list[str] = []
 """The stored result of an attempt that has retried or replaced itself. Any other result is ``[content type, base64]``."""
@@ -55,22 +58,50 @@ def run_once(task: Any, run: Callable[[], Any], *, by_arguments: bool = False) -
         with _transaction(task, sender):
             return run()
     delivery = task.request_stack.stack[0]
-    if delivery not in _RUNS:
-        _RUNS[delivery] = (0, f" {hash_arguments(delivery.args, delivery.kwargs)}" if by_arguments else "")
-    runs, arguments = _RUNS[delivery]
-    value = _InboxAttempt(task, sender, arguments, f" #{runs}" if runs else "").run(run)
-    _RUNS[delivery] = (runs + 1, arguments)
+    if _HAS_RETURNED.setdefault(delivery, False):
+        # Nothing tells such runs apart in the next delivery, in which their order or their failures may differ.
+        raise ConfigError(
+            f"{task.name} has already run for this message, and the inbox cannot record a second run, such as for another "
+            "tenant; call the task once for each run, or make InboxTask its first base class, so that all runs commit together"
+        )
+    arguments = ""
+    if by_arguments:
+        noted = (delivery.properties or {}).get(_HASH_PROPERTY)
+        arguments = f" {noted or hash_arguments(delivery.args, delivery.kwargs)}"
+    value = _InboxAttempt(task, sender, arguments).run(run)
+    _HAS_RETURNED[delivery] = True
     return value
 
 
-def note_retrying(retry: Callable[..., Any]) -> Callable[..., Any]:
-    """Wraps a task's ``retry``, so that the running attempt also learns of a retry that bypasses the outbox."""
+def note_arguments(request: Any) -> None:
+    """Hashes the arguments of a worker's ``Request``, before a signal receiver, a hook or a base class can change them."""
+    fields = request.request_dict
+    fields["properties"] = {**fields["properties"], _HASH_PROPERTY: hash_arguments(request.args, request.kwargs)}
+
+
+def note_retrying(task: Any) -> Callable[..., Any]:
+    """Returns a wrapper of the task's ``retry``, which keeps a retry that the task asks for from counting as a duplicate."""
+    retry = task.retry
 
     @wraps(retry)
     def retrying(*args: Any, **kwargs: Any) -> Any:
-        if (attempt := _ATTEMPT.get()) is not None:
-            attempt.has_retried = True
-        return retry(*args, **kwargs)
+        attempt, request = _ATTEMPT.get(), task.request
+        round_number = request.get(_ROUND_HEADER, 0)
+        # After the commit, a retry because of an error must not repeat the writes. Any other is a request to run again.
+        if attempt is None and sys.exc_info()[1] is None and any(each in _HAS_RETURNED for each in task.request_stack.stack):
+            round_number += 1
+        if round_number:
+            kwargs["headers"] = {**(kwargs.get("headers", request.headers) or {}), _ROUND_HEADER: round_number}
+        is_sent = False
+        try:
+            requested, is_sent = retry(*args, **kwargs), True
+        except Retry:
+            is_sent = True
+            raise
+        finally:
+            if is_sent and attempt is not None:  # the attempt does not see a retry that bypasses the outbox
+                attempt.has_retried = True
+        return requested
 
     return retrying
 
@@ -82,15 +113,15 @@ class _Duplicate(Exception):
 class _InboxAttempt:
     """One delivery of a task's message to a worker."""
 
-    def __init__(self, task: Any, sender: CeleryCallSender, arguments: str, run_number: str) -> None:
+    def __init__(self, task: Any, sender: CeleryCallSender, arguments: str) -> None:
         self._task = task
         self._sender = sender
         self._inbox = sender.database.service.inbox
-        self._attempt_id, self._call_id = _row_ids(task.request, arguments + run_number)
+        self._attempt_id, self._call_id = _row_ids(task.request, arguments)
         # A first attempt rarely follows a later one. It saves this query, and finds the row when it tries to write it.
         self._earlier_ids = [self._call_id] if task.request.retries else []
         if arguments:  # the task may have been an InboxTask when this message was first delivered
-            attempt_id, call_id = _row_ids(task.request, run_number)
+            attempt_id, call_id = _row_ids(task.request, "")
             self._earlier_ids += [attempt_id, call_id] if task.request.retries else [attempt_id]
         self._retries: list[StoredCeleryCall] = []
         self.has_retried = False
@@ -109,7 +140,6 @@ class _InboxAttempt:
             raise
 
     def _run_or_retry(self, run: Callable[[], Any]) -> Any:
-        retries_token, attempt_token = RETRIES.set(self._retries), _ATTEMPT.set(self)
         try:
             return self._run_and_commit(run)
         except _Duplicate as duplicate:
@@ -123,9 +153,21 @@ class _InboxAttempt:
                 if self._add(tx, self._attempt_id, result=_PASSED_ON):
                     self._store_retries()
             raise
+
+    def _run_task(self, run: Callable[[], Any]) -> Any:
+        """Runs the task's code and collects its retries. A later retry, from an ``on_commit`` callback, is sent directly."""
+        retries_token, attempt_token = RETRIES.set(self._retries), _ATTEMPT.set(self)
+        try:
+            value = run()
         finally:
             RETRIES.reset(retries_token)
             _ATTEMPT.reset(attempt_token)
+        if inspect.iscoroutine(value):
+            value.close()
+            raise ConfigError(
+                f"{self._task.name} returned a coroutine, which would run outside the task's transaction; define it with def"
+            )
+        return value
 
     def _run_and_commit(self, run: Callable[[], Any]) -> Any:
         ignored = None
@@ -137,7 +179,7 @@ class _InboxAttempt:
                     raise _Duplicate(id)
             self._has_started = True
             try:
-                value = run()
+                value = self._run_task(run)
             except Ignore as error:  # ``replace()`` ends this way, after it has added its call to the transaction
                 ignored = error
             except Exception as error:
@@ -186,7 +228,7 @@ class _InboxAttempt:
 def _row_ids(request: Any, suffix: str) -> tuple[str, str]:
     """Returns the ids of the inbox rows for the attempt and for the call."""
     ending = f"{request.replaced_task_nesting or 0}{suffix}"
-    return f"{request.id} {request.retries} {ending}", f"{request.id} - {ending}"
+    return f"{request.id} {request.retries} {ending}", f"{request.id} -{request.get(_ROUND_HEADER, '')} {ending}"
 
 
 def _begin_of(task: Any) -> Callable[[], Any] | None:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial, wraps
+from inspect import getattr_static
 from typing import Any, ClassVar
 
 from celery import Task
@@ -35,17 +36,30 @@ class InboxTask(Task):  # type: ignore[misc]
         return run_once(self, partial(super().__call__, *args, **kwargs))
 
 
+class _DefaultTx:
+    """Provides ``self.tx`` to a task with ``inbox=True``. Unlike a property, it yields to a ``tx`` that the task assigns."""
+
+    def __get__(self, task: Any, owner: type | None = None) -> Any:
+        return TX.get()
+
+
+def has_inbox_option(task: Any) -> bool:
+    """Returns whether a task or its class has ``inbox=True``. Never evaluates an application's own property of that name."""
+    option = getattr_static(task, "inbox", None)
+    return isinstance(option, int) and option == 1
+
+
 def guard_run(task: Any) -> None:
     """Wraps the ``run`` method of a task with ``inbox=True``, so that the task keeps its base class. Also wraps that of an
     ``InboxTask`` whose class has its own ``__call__``, which may call ``run`` directly."""
     has_class = isinstance(task, InboxTask)
-    is_needed = type(task).__call__ is not InboxTask.__call__ if has_class else getattr(task, "inbox", None) is True
+    is_needed = type(task).__call__ is not InboxTask.__call__ if has_class else has_inbox_option(task)
     if not is_needed or "bothends_run" in vars(task):
         return
     if not has_class:
         task.acks_late = task.reject_on_worker_lost = True
         if not hasattr(type(task), "tx"):
-            type(task).tx = InboxTask.tx
+            type(task).tx = _DefaultTx()
     add_autoretry_behaviour(task)  # Celery would add it later, outside the transaction that must store the retry
     run = task.run
 
@@ -62,7 +76,7 @@ def _guarding(bind: Callable[..., Any]) -> Any:
     @wraps(bind)
     def bind_and_guard(cls: Any, app: Any) -> Any:
         bound = bind(cls, app)
-        if issubclass(cls, InboxTask) or getattr(cls, "inbox", None) is True:
+        if issubclass(cls, InboxTask) or has_inbox_option(cls):
             for task in [task for task in app._tasks.values() if type(task) is cls]:
                 guard_run(task)
         return bound

@@ -16,11 +16,11 @@ from celery.worker.consumer.consumer import logger as consumer_logger
 from kombu.utils.imports import symbol_by_name
 
 from bothends.celery import failures
-from bothends.celery.attempts import note_retrying
+from bothends.celery.attempts import note_arguments, note_retrying
 from bothends.celery.base_classes import warn_of_displaced_base
 from bothends.celery.calls import CALL_HEADER, PUBLISH_HEADER
 from bothends.celery.database import KEEP_S, NAME, CeleryDatabase
-from bothends.celery.inbox_task import guard_run
+from bothends.celery.inbox_task import guard_run, has_inbox_option
 from bothends.celery.sending import note_replacing, sender_of
 from bothends.stores.common.markers import StandaloneInboxKey
 from bothends.telemetry import logs
@@ -72,7 +72,9 @@ def guard_workers(app: Any, database: CeleryDatabase) -> None:
                 task.start_strategy = partial(_start_filtering, task.start_strategy, copies)
                 task.Request = _storing_failures(symbol_by_name(task.Request), database)
                 task.replace = note_replacing(task.replace)
-                task.retry = note_retrying(task.retry)
+                task.retry = note_retrying(task)
+                if has_inbox_option(task):
+                    task.Request = _noting_arguments(task.Request)
                 guard_run(task)  # Celery does not bind a task that was added directly to its registry
 
     def check_base_class(sender: Any, **_: Any) -> None:
@@ -99,6 +101,15 @@ def _start_filtering(start: Callable[..., Any], copies: RelayCopyFilter, app: An
         return ack(consumer_logger, consumer.connection_errors)
 
     return handle_unless_copy
+
+
+def _noting_arguments(request_class: Any) -> Any:
+    class ArgumentNotingRequest(request_class):  # type: ignore[misc]
+        def __init__(self, *args: Any, **kwargs: Any) -> None:
+            super().__init__(*args, **kwargs)
+            note_arguments(self)
+
+    return ArgumentNotingRequest
 
 
 def _storing_failures(request_class: Any, database: CeleryDatabase) -> Any:
