@@ -55,7 +55,7 @@ def test_tasks_that_cannot_be_imported_are_reported_as_unknown():
 @pytest.mark.parametrize("scheme", ["amqp", "amqps", "pyamqp", "redis", "rediss", "sentinel", "filesystem"])
 def test_only_redis_and_rabbitmq_are_supported(scheme):
     app = application(broker_url=f"{scheme}://127.0.0.1")
-    rules = [risk.rule for risk in broker_risks(app, app.connection_for_write())]
+    rules = [risk.rule for risk in broker_risks(app.connection_for_write())]
     assert rules == (["celery-unsupported-broker"] if scheme == "filesystem" else [])
 
 
@@ -106,7 +106,6 @@ def test_calls_reach_a_redis_behind_sentinels_and_doctor_checks_it(on_redis, tmp
         project.settings(f"""
             CELERY_BROKER_URL = CELERY_RESULT_BACKEND = "sentinel://127.0.0.1:{down};sentinel://127.0.0.1:{up}"
             CELERY_BROKER_TRANSPORT_OPTIONS = CELERY_RESULT_BACKEND_TRANSPORT_OPTIONS = {{"master_name": "main"}}
-            CELERY_TASK_IGNORE_RESULT = True
         """)
         project.migrate()
         project.relay()

@@ -57,6 +57,7 @@ def test_a_task_that_takes_a_lock_is_called_only_after_the_commit(on_redis):
     assert on_redis.stored() == ["note", "reindex", "reindex", "export"]
     calls = ['reindex.delay_on_commit("a")', 'reindex.apply_async_on_commit(["b"])', 'export.delay_on_commit("c")']
     assert warned_lines(on_redis, output) == calls
+    assert output.count("change nothing if shop.tasks.LockIn") == 3
 
 
 def test_each_line_that_registers_a_callback_with_a_call_is_named_once(on_redis):

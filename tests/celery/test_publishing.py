@@ -137,14 +137,6 @@ def test_a_silent_broker_does_not_stop_the_relay(project, proxy_before):
     assert set(map(first_argument, project.take("default"))) == {"during"}
 
 
-def test_doctor_names_a_result_backend_on_the_brokers_server(on_redis):
-    on_redis.migrate()
-    on_redis.store_results(on_redis.broker)
-    output = on_redis.manage("check", "--deploy", "--database", "default", "--fail-level", "CRITICAL")
-    assert "bothends.celery-result-backend" in output
-    assert "bothends.celery-broker" not in output
-
-
 def test_with_ignored_results_a_call_needs_no_result_backend_and_doctor_does_not_warn(on_redis, proxy_before):
     proxy, url = proxy_before(on_redis.broker)
     on_redis.settings(f"CELERY_BROKER_URL = CELERY_RESULT_BACKEND = {url!r}; CELERY_TASK_IGNORE_RESULT = True")

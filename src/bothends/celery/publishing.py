@@ -58,7 +58,7 @@ class CeleryBroker:
     def risks(self) -> list[ConfigurationRisk]:
         try:
             broker = self._app.connection_for_write()
-            risks = list(broker_risks(self._app, broker))
+            risks = list(broker_risks(broker))
         except Exception as error:  # a transport whose client is missing can raise anything
             what = f"kombu cannot use Celery's broker_url: {describe_error(error)}"
             fix = "correct the URL, or install the broker's client library, such as the package redis"

@@ -1,9 +1,8 @@
-"""Finds the risks that ``doctor`` reports for a Celery application's settings and tasks. Nothing here connects to a server."""
+"""Finds the risks that ``doctor`` reports for a Celery application's broker URL and tasks. Nothing here needs a broker."""
 
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any
-from urllib.parse import urlsplit
 
 from bothends.celery.overrides import find_call_override
 from bothends.core.error_texts import describe_error
@@ -14,26 +13,12 @@ _SUPPORTED_DRIVERS = ("py-amqp", "redis")
 _TASKS_NAMED_MAX = 10
 
 
-def broker_risks(app: Any, broker: Any) -> Iterator[ConfigurationRisk]:
-    """Yields the risks of the settings for ``broker``, which is the application's kombu connection."""
+def broker_risks(broker: Any) -> Iterator[ConfigurationRisk]:
+    """Yields a risk if bothends does not support the transport of the kombu connection ``broker``."""
     if (driver := broker.transport.driver_name) not in _SUPPORTED_DRIVERS:
         what = f"bothends does not support the kombu transport {driver}, so the relay may count a lost call as delivered"
         fix = "use Redis (redis://, rediss:// or sentinel://) or RabbitMQ (amqp:// or amqps://) as Celery's broker"
         yield ConfigurationRisk("warning", "celery-unsupported-broker", what, fix)
-    if not app.conf.task_ignore_result and _is_on_server_of(broker, str(app.conf.result_backend or "")):
-        what = "the result backend is on the broker's server, so delay() still blocks or fails while that server is down"
-        fix = "store results elsewhere, or set task_ignore_result; send_task(), groups and chords still need the backend"
-        yield ConfigurationRisk("warning", "celery-result-backend", what, fix)
-
-
-def _is_on_server_of(broker: Any, backend_url: str) -> bool:
-    default_port = broker.transport.default_port
-    try:
-        backend = urlsplit(backend_url.partition(";")[0])
-        address = (backend.hostname, backend.port or default_port)
-    except ValueError:  # each backend has a syntax of its own, such as MongoDB's list of hosts
-        return False
-    return backend.scheme == "rpc" or (bool(backend.hostname) and address == (broker.hostname, broker.port or default_port))
 
 
 def task_risks(app: Any) -> Iterator[ConfigurationRisk]:
