@@ -21,7 +21,7 @@ class PerTenant(Task):
             except OSError:
                 pass
 
-@once(PerTenant, typing=False)
+@shared_task(base=PerTenant, inbox=True, typing=False)
 def bill(tenant):
     if tenant == "ada":
         raise OSError
@@ -41,7 +41,7 @@ class InLoop(Task):
     def __call__(self):
         return asyncio.run(self.run())
 
-@once(InLoop, ignore_result=True)
+@shared_task(base=InLoop, inbox=True, ignore_result=True)
 async def awaits():
     pass
 
@@ -72,6 +72,63 @@ def test_code_around_the_task_never_makes_it_take_effect_twice(on_redis, declare
     coroutine, *repeated = errors(project)
     assert "awaits returned a coroutine" in coroutine
     assert ["bill has already run" in error for error in repeated] == [True, True]
+
+
+UNPROTECTED = """
+import asyncio
+from bothends.celery import InboxTask
+
+class PerTenant(InboxTask):
+    def __call__(self):
+        for tenant in ("ada", "bob"):
+            self.run(tenant)
+
+class InLoop(InboxTask):
+    def __call__(self):
+        return asyncio.run(self.run())
+
+shared_task(base=PerTenant, name="bill", typing=False)(effect)
+
+@shared_task(base=InLoop)
+async def awaits():
+    await asyncio.to_thread(effect, "awaited")
+"""
+
+
+def test_an_inbox_task_whose_runs_cannot_be_protected_still_runs_and_says_so(on_redis):
+    project = on_redis
+    project.tasks(UNPROTECTED)
+    project.migrate()
+    project.script("""
+        for task in (app.tasks["bill"], awaits):
+            task.apply_async(outbox=False)
+        note.apply_async(["last"], outbox=False)
+    """)
+    project.worker("--pool", "solo")
+    project.until(lambda: succeeded(project, "note"))
+    assert (project.effects(), errors(project)) == (["ada", "awaited", "bob", "last"], [])
+    assert project.log().count("task_not_protected") == 2
+
+
+OTHER_ARGUMENTS = """
+@once(bind=True)
+def pays(self, card):
+    if not self.request.retries:
+        raise self.retry(args=["second card"], countdown=0, outbox=False)
+    effect(card)
+"""
+
+
+def test_a_retry_with_other_arguments_is_the_same_call(on_redis, declare):
+    project = on_redis
+    declare(project, OTHER_ARGUMENTS)
+    project.script("pays.apply_async(['first card'], task_id='pays', outbox=False)")
+    project.worker("--pool", "solo")
+    project.until(lambda: succeeded(project, "pays"))
+    # Celery 5.7 sends this message if the first attempt's process dies after its retry.
+    project.script("pays.apply_async(['first card'], task_id='pays', retries=1, outbox=False)")
+    project.until(lambda: succeeded(project, "pays") == 2)
+    assert project.effects() == ["second card"]
 
 
 LATE_RETRIES = """

@@ -7,6 +7,7 @@ An attempt writes up to two rows, whose source is the task's name. Their ids are
   the retry count even if the lost process had committed.
 
 ``NESTING`` tells a task from its replacement, which has the same task id. With ``inbox=True``, a hash of the arguments follows.
+A retry carries the hash of the first attempt in a header, since it may have other arguments.
 A retry that is requested after the commit starts a new round of the call, whose number follows the dash: ``-1``, ``-2``.
 """
 
@@ -41,7 +42,7 @@ _ATTEMPT: ContextVar["_InboxAttempt | None"] = ContextVar("bothends_celery_attem
 _HAS_RETURNED: WeakKeyDictionary[Any, bool] = WeakKeyDictionary()
 """For each request that has started an attempt in this process, whether an attempt has returned to its base class."""
 _ROUND_HEADER = "bothends_round"
-_HASH_PROPERTY = "bothends_arguments"
+_HASH_HEADER = _HASH_PROPERTY = "bothends_arguments"
 _KEEP = timedelta(seconds=KEEP_S)
 _PASSED_ON: list[str] = []
 """The stored result of an attempt that has retried or replaced itself. Any other result is ``[content type, base64]``."""
@@ -64,13 +65,20 @@ def run_once(task: Any, run: Callable[[], Any], *, by_arguments: bool = False) -
             f"{task.name} has already run for this message, and the inbox cannot record a second run, such as for another "
             "tenant; call the task once for each run, or make InboxTask its first base class, so that all runs commit together"
         )
-    arguments = ""
-    if by_arguments:
-        noted = (delivery.properties or {}).get(_HASH_PROPERTY)
-        arguments = f" {noted or hash_arguments(delivery.args, delivery.kwargs)}"
+    arguments = f" {_noted_hash(delivery) or hash_arguments(delivery.args, delivery.kwargs)}" if by_arguments else ""
     value = _InboxAttempt(task, sender, arguments).run(run)
     _HAS_RETURNED[delivery] = True
     return value
+
+
+def has_returned(task: Any) -> bool:
+    """Returns whether the task has already run to its end for the message that its worker is handling."""
+    return any(_HAS_RETURNED.get(request) for request in task.request_stack.stack)
+
+
+def _noted_hash(request: Any) -> str | None:
+    noted: str | None = request.get(_HASH_HEADER) or (request.properties or {}).get(_HASH_PROPERTY)
+    return noted
 
 
 def note_arguments(request: Any) -> None:
@@ -90,8 +98,9 @@ def note_retrying(task: Any) -> Callable[..., Any]:
         # After the commit, a retry because of an error must not repeat the writes. Any other is a request to run again.
         if attempt is None and sys.exc_info()[1] is None and any(each in _HAS_RETURNED for each in task.request_stack.stack):
             round_number += 1
-        if round_number:
-            kwargs["headers"] = {**(kwargs.get("headers", request.headers) or {}), _ROUND_HEADER: round_number}
+        own = {_ROUND_HEADER: round_number, _HASH_HEADER: _noted_hash(request)}
+        if own := {name: value for name, value in own.items() if value}:
+            kwargs["headers"] = {**(kwargs.get("headers", request.headers) or {}), **own}
         is_sent = False
         try:
             requested, is_sent = retry(*args, **kwargs), True

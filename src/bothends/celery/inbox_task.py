@@ -2,13 +2,16 @@
 
 from collections.abc import Callable
 from functools import partial, wraps
-from inspect import getattr_static
+from inspect import getattr_static, iscoroutinefunction
 from typing import Any, ClassVar
 
 from celery import Task
 from celery.app.autoretry import add_autoretry_behaviour
 
-from bothends.celery.attempts import TX, run_once
+from bothends.celery.attempts import TX, has_returned, run_once
+from bothends.telemetry import logs
+
+_log = logs.get("celery")
 
 
 class InboxTask(Task):  # type: ignore[misc]
@@ -60,11 +63,17 @@ def guard_run(task: Any) -> None:
         task.acks_late = task.reject_on_worker_lost = True
         if not hasattr(type(task), "tx"):
             type(task).tx = _DefaultTx()
+    is_async = iscoroutinefunction(task.run)
     add_autoretry_behaviour(task)  # Celery would add it later, outside the transaction that must store the retry
     run = task.run
 
     @wraps(run)
     def guarded(*args: Any, **kwargs: Any) -> Any:
+        if has_class and TX.get() is None and (is_async or has_returned(task)):  # release 0.4.0 ran these, so do not refuse
+            effect = "this run is outside the inbox, so a redelivery repeats its writes"
+            fix = "define the task with def, and make InboxTask its first base class, ahead of the class with __call__"
+            _log.warning("task_not_protected", task=task.name, effect=effect, do=fix)
+            return run(*args, **kwargs)
         return run_once(task, partial(run, *args, **kwargs), by_arguments=not has_class)
 
     task.run = task.bothends_run = guarded
