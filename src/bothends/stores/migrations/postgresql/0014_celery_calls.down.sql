@@ -1,0 +1,2 @@
+drop table {s}.celery_workers;
+drop table {s}.celery_calls;

@@ -1,0 +1,2 @@
+drop table bothends_celery_workers;
+drop table bothends_celery_calls;
