@@ -106,15 +106,6 @@ def test_the_calls_that_celerys_broker_does_not_take_are_one_finding(shelf: Shel
     assert "topics create" not in finding.fix
 
 
-def test_held_celery_calls_name_the_relay_that_cannot_send_them(shelf: Shelf) -> None:
-    shelf.held(1, "unavailable", topic="celery.default.task")
-    shelf.relay("cut-off", left_s=3600, unavailable={"celery.default.task": "timed out"})
-    shelf.relay("healthy", left_s=3600)
-    [finding] = unavailable_topics(shelf)
-    assert "on the host of relay cut-off)" in finding.fix
-    assert "stop that relay" in finding.fix
-
-
 def test_a_live_relay_is_listed_and_a_dead_one_is_not(shelf: Shelf) -> None:
     shelf.relay("alive", left_s=3600, state="paused", detail="unreachable")
     shelf.relay("gone", left_s=-3)

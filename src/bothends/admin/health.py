@@ -21,7 +21,7 @@ WAITING_S = 60.0
 RETAINED_BYTES = 16 * 1024 * 1024
 """Bytes of the write-ahead log (one segment) that a slot may retain without a live relay before this is a finding.
 Holds for slots that read the outbox table's rows."""
-
+_NOT_ACCEPTED = "Celery's broker did not accept them"
 
 DUPLICATES_MIN, DUPLICATES_SHARE = 100, 0.1
 """Duplicates are reported only from this count and this share of the messages on. Fewer are normal."""
@@ -152,17 +152,14 @@ def _of_celery_calls(name: str, status: OutboxNumbers) -> list[HealthProblem]:
         return []
     topics = [topic["topic"] for topic in held]
     listed = ", ".join(topics[:3]) + (f" and {len(topics) - 3} more" if len(topics) > 3 else "")
-    reason = _reason_of(topics, status["relays"]) or "Celery's broker did not accept them"
-    # Relays hand no work over for Celery's broker, so the operator must know which of them is affected.
-    affected = [relay["name"] for relay in status["relays"] if _reason_of(topics, [relay])]
-    where = f" on the host of relay {affected[0]}" if affected else ""
-    way_out = "; if only that host is cut off, stop that relay" if 0 < len(affected) < len(status["relays"]) else ""
+    # A relay of release 0.4.0 holds the calls like events, and keeps the reason itself.
+    reason = next((topic["reason"] for topic in held if "reason" in topic), None) or _reason_of(topics, status["relays"])
     return [
         HealthProblem(
             "topic_unavailable",
-            f"Celery calls are held in the outbox ({listed}): {reason}",
-            f"check that Celery's broker is reachable (`bothends doctor`{where}) and that the queue is not full; the relay "
-            f"retries automatically{way_out}",
+            f"Celery calls are held in the outbox ({listed}): {reason or _NOT_ACCEPTED}",
+            "check that Celery's broker is reachable (`bothends doctor` on a relay's host) and that the queue is not full; the "
+            "relays retry automatically",
             max(topic["oldest_age_s"] or 0.0 for topic in held),
             where=name,
             parts=(CELERY_TOPICS,),

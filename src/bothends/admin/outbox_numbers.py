@@ -7,8 +7,10 @@ from datetime import datetime
 
 from bothends.admin import troubles
 from bothends.admin.status_types import DebeziumStatus, OutboxCounts, OutboxNumbers, TopicStatus
+from bothends.base.celery_topics import celery_topic
 from bothends.core.capacity import drain_s, rate_per_s
 from bothends.core.display import at_least, capped_names, rounded
+from bothends.stores.celery_calls import counting
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import audit_log, outbox_counts
 from bothends.stores.operations.outbox_counts import debezium_status
@@ -71,11 +73,16 @@ def _debezium(unconfirmed: int | None) -> DebeziumStatus:
 
 def _count_events(admin: AdminSteps, timers: TimerCounts) -> Steps[tuple[list[TopicStatus], OutboxCounts]]:
     """Returns the event counts by topic, and those of the whole outbox. If counting has stopped at its limit, every topic's
-    count is only a lower bound."""
+    count is only a lower bound. Celery calls count until Celery's broker has accepted them, also after a relay has moved them
+    to their own table."""
     waiting = yield from outbox_counts.waiting(admin, COUNT_MAX, SCAN_MAX)
     held = yield from outbox_counts.held(admin, COUNT_MAX)
-    more_wait = sum(entry.events for entry in waiting) >= COUNT_MAX or not all(entry.is_whole for entry in waiting)
-    no_held = at_least(0, sum(entry.events for entry in held) >= COUNT_MAX)
+    waiting_calls = yield from counting.due_calls(admin, "waiting", COUNT_MAX)
+    held_calls = yield from counting.due_calls(admin, "held", COUNT_MAX)
+    total, unsent = sum(entry.events for entry in waiting), sum(entry.calls for entry in waiting_calls)
+    more_events = total >= COUNT_MAX or not all(entry.is_whole for entry in waiting)
+    more_wait = more_events or unsent >= COUNT_MAX
+    no_held = at_least(0, max(sum(entry.events for entry in held), sum(entry.calls for entry in held_calls)) >= COUNT_MAX)
 
     def topic_with(name: str, events: int, age_s: float | None) -> TopicStatus:
         return {"topic": name, "waiting": at_least(events, more_wait), "held": no_held, "dead": no_held, "oldest_age_s": age_s}
@@ -90,12 +97,14 @@ def _count_events(admin: AdminSteps, timers: TimerCounts) -> Steps[tuple[list[To
         row["oldest_age_s"] = max(row["oldest_age_s"] or 0.0, _age_s(oldest) or 0.0)
         if state == "unavailable":
             row["unavailable"] = True
-    total = sum(entry.events for entry in waiting)
-    if more_wait:
+    for calls, is_held in (*((entry, False) for entry in waiting_calls), *((entry, True) for entry in held_calls)):
+        name = celery_topic(calls.queue, calls.task)
+        _add_calls(topics.setdefault(name, topic_with(name, 0, None)), calls, is_held=is_held)
+    if more_events:
         total = max(total, (yield from outbox_counts.backlog(admin)))
     due, later = yield from outbox_counts.delayed(admin)
     counts: OutboxCounts = {
-        "waiting": at_least(total, more_wait),
+        "waiting": at_least(total + unsent, more_wait),
         "held": sum((status["held"] for status in topics.values()), no_held),
         "dead": sum((status["dead"] for status in topics.values()), no_held),
         "at_least": more_wait,
@@ -107,6 +116,17 @@ def _count_events(admin: AdminSteps, timers: TimerCounts) -> Steps[tuple[list[To
     }
     counts["capped"] = capped_names(counts)
     return [topics[name] for name in sorted(topics)], counts
+
+
+def _add_calls(topic: TopicStatus, calls: counting.CeleryCallCount, *, is_held: bool) -> None:
+    topic["oldest_age_s"] = max(topic["oldest_age_s"] or 0.0, calls.due_s)
+    if not is_held:
+        topic["waiting"] += calls.calls
+        return
+    topic["held"] += calls.calls
+    topic["unavailable"] = True
+    if calls.note:
+        topic["reason"] = calls.note
 
 
 def _age_s(rfc3339: str | None) -> float | None:

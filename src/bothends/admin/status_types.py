@@ -35,12 +35,15 @@ class TroubleStatus(TypedDict):
 
 
 class TopicStatus(TypedDict):
+    """`reason` says why Celery's broker has not accepted the held calls."""
+
     topic: str
     waiting: int
     held: int
     dead: int
     oldest_age_s: float | None
     unavailable: NotRequired[bool]
+    reason: NotRequired[str]
 
 
 class LostWalSlotStatus(TypedDict):

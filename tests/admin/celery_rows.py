@@ -1,0 +1,28 @@
+"""Puts Celery calls and workers into their tables, as relays and Celery workers leave them."""
+
+import uuid
+
+from tests.admin.shelf import Shelf
+
+
+def add_calls(shelf: Shelf, state, count=1, *, task="shop.mail", queue="default", due_s=0.0, deadline_s=None, **more):
+    """Adds calls that were due ``due_s`` seconds ago, and whose deadline was ``deadline_s`` seconds ago. Negative times are in
+    the future. ``more`` has the values of other columns."""
+    shelf.sql(
+        f"insert into {{s}}.celery_calls (id, task_id, task, queue, state, due_at, deadline, changed_at{_each(', ', more)}) "
+        "with recursive n (g) as (select 1 union all select g + 1 from n where g < :count) "
+        f"select :id || g, :id || g, :task, :queue, :state, {{ago:due_s}}, {{ago:deadline_s}}, {{now}}"
+        f"{_each(', :', more)} from n",
+        id=uuid.uuid4().hex,
+        count=count,
+        task=task,
+        queue=queue,
+        state=state,
+        due_s=due_s,
+        deadline_s=due_s if deadline_s is None else deadline_s,
+        **more,
+    )
+
+
+def _each(prefix, names):
+    return "".join(prefix + name for name in names)
