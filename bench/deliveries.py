@@ -25,7 +25,7 @@ from bench.worker import code_of
 __all__ = ["COMMIT", "measure", "name_of"]
 
 COMMIT = "17be8b3b"
-_RELEASES = {COMMIT: "0.3.0"}
+_RELEASES = {COMMIT: "0.3.0", "5a237235": "0.4.0"}
 ROUNDS, REPLICAS, BUSY_LOOPS = 3, 3, 2
 WAIT_S = 0.05
 """Seconds for which each handler of a burst waits."""

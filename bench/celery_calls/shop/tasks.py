@@ -1,5 +1,6 @@
-"""The Celery application, with a task that notes how long after its call it began."""
+"""The Celery application, whose tasks report to the benchmark through files."""
 
+import os
 import time
 
 from celery import Celery
@@ -17,3 +18,18 @@ def begin(called_at):
     waited_s = time.monotonic() - called_at
     with open("waited", "a") as file:
         print(waited_s, file=file)
+
+
+@app.task
+def gate(called_at):
+    """Occupies a worker process until the file ``closed`` is removed."""
+    with open("closed", "a") as file:
+        file.write("x")
+    while os.path.exists("closed"):
+        time.sleep(0.005)
+
+
+@app.task
+def empty(called_at):
+    with open("finished", "ab", buffering=0) as file:
+        file.write(b"x")
