@@ -19,6 +19,7 @@ _NOUNS: dict[RowKind, tuple[str, str | None]] = {
     "dead": ("dead event", None),
     "delayed": ("delayed event", None),
     "timers": ("timer", None),
+    "celery_calls": ("unfinished Celery call", None),
     "parked": ("parked message", None),
     "dead_letters": ("open dead letter", None),
     "inbox": ("inbox row", None),

@@ -87,7 +87,18 @@ _SPARED = frozenset(
 """The tables that are not emptied. They hold no messages, but say how far relays and consumers have read: without that, old
 events would come again."""
 RowKind = Literal[
-    "unpublished", "held", "dead", "delayed", "parked", "dead_letters", "inbox", "effects", "audit", "kept", "timers"
+    "unpublished",
+    "held",
+    "dead",
+    "delayed",
+    "parked",
+    "dead_letters",
+    "inbox",
+    "effects",
+    "audit",
+    "kept",
+    "timers",
+    "celery_calls",
 ]
 
 _ROWS: dict[RowKind, str] = {
@@ -95,6 +106,7 @@ _ROWS: dict[RowKind, str] = {
     "dead": "held where state = 'dead'",
     "delayed": f"delayed where {NOT_WITHDRAWN}",
     "timers": "timers",
+    "celery_calls": "celery_calls where state in ('waiting', 'held', 'sent', 'arrived', 'started')",
     "parked": "parked",
     "dead_letters": "dead_letters where state = 'open'",
     "inbox": "inbox",
@@ -102,7 +114,7 @@ _ROWS: dict[RowKind, str] = {
     "audit": "audit",
     "kept": "kept where count > 0",
 }
-_SINCE: dict[RowKind, int] = {"kept": 8, "timers": 11}
+_SINCE: dict[RowKind, int] = {"kept": 8, "timers": 11, "celery_calls": 14}
 """The first schema version that has the table of each of these kinds."""
 
 

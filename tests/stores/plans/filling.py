@@ -125,6 +125,10 @@ PUBLISHED = {
 }
 """Only PostgreSQL keeps rows in these."""
 
+_CALL = {"task_id": "'t' || g", "task": "'shop.note'", "queue": "'celery'", "due_at": "{now}", "changed_at": "{now}"}
+CELERY = {"celery_calls": [_CALL | {"id": "'ended' || g", "state": "'ended'", "deadline": "{in:day_s}", "note": "'succeeded'"}]}
+"""A service without Celery need not read these."""
+
 
 def add_rows(store, connection, table, columns, count, **values):
     def blob(text):
@@ -171,7 +175,7 @@ def _writing(store, connection):
 
 def fill(store, connection, count, **values):
     """Gives each table ``count`` rows or more. ``values`` are the numbers of the consumers, and of a row of ``sources``."""
-    tables = ROWS | PUBLISHED if store.dialect.keeps_published else ROWS
+    tables = ROWS | CELERY | (PUBLISHED if store.dialect.keeps_published else {})
     with _writing(store, connection):
         for table, kinds in tables.items():
             for columns in kinds:

@@ -18,6 +18,7 @@ BLOCKS_MAX, ROWS_MAX, STEPS_MAX = 1_000, ROWS // 5, 2 * ROWS
 SMALL = {
     *("consumers", "consumer_hours", "group_members", "group_positions", "kept_topics", "sources", "runs", "sessions"),
     *("relays", "relay_lanes", "relay_log", "dead_counts", "dead_holds", "outages", "parked_seq", "limit_counters"),
+    "celery_workers",
 }
 """Tables that grow with the number of processes, topics or causes, and not with the events."""
 
@@ -119,4 +120,8 @@ def test_every_table_that_grows_is_filled(on_sqlite):
     tables = {
         name.removeprefix("bothends_") for (name,) in on_sqlite.sql("select name from sqlite_master where type = 'table'")
     }
-    assert tables - {"sqlite_sequence", "sqlite_stat1", "sqlite_stat4"} - SMALL == {*filling.ROWS, *filling.PUBLISHED}
+    assert tables - {"sqlite_sequence", "sqlite_stat1", "sqlite_stat4"} - SMALL == {
+        *filling.ROWS,
+        *filling.PUBLISHED,
+        *filling.CELERY,
+    }
