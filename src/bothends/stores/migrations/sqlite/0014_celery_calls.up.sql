@@ -24,7 +24,8 @@ create table bothends_celery_calls (
 ) strict;
 create index bothends_celery_calls_deadline on bothends_celery_calls (state, deadline);
 create index bothends_celery_calls_task on bothends_celery_calls (task_id);
-create index bothends_celery_calls_sent on bothends_celery_calls (queue, deadline) where state = 'sent';
+-- Without statistics, SQLite prefers this index to the first only if it also begins with the state.
+create index bothends_celery_calls_sent on bothends_celery_calls (state, queue, deadline) where state = 'sent';
 create index bothends_celery_calls_stamped on bothends_celery_calls (id) where stamps is not null;
 create index bothends_celery_calls_cause on bothends_celery_calls (caused_by) where caused_by is not null;
 
