@@ -6,7 +6,7 @@ from contextlib import closing, contextmanager
 import pytest
 from celery import Celery, Task
 
-from bothends.celery.publishing import CeleryBroker
+from bothends.celery.broker import CeleryBroker
 from bothends.celery.risks import broker_risks, task_risks
 from tests.brokers.test_redis import Server
 from tests.celery.test_on_commit import LOCKING
@@ -60,7 +60,7 @@ def test_only_redis_and_rabbitmq_are_supported(scheme):
 
 
 def test_a_broker_url_that_kombu_cannot_use_is_an_error_without_its_password():
-    broker = CeleryBroker(application(broker_url="redsi://:hidden@127.0.0.1"))
+    broker = CeleryBroker(application(broker_url="redsi://:hidden@127.0.0.1"), None)
     [risk] = broker.risks()
     assert (risk.level, risk.rule) == ("error", "celery-broker")
     assert "hidden" not in f"{broker.masked_url()} {risk}"
@@ -76,7 +76,7 @@ def test_a_broker_url_that_kombu_cannot_use_is_an_error_without_its_password():
 )
 def test_a_result_backend_may_have_several_hosts(backend):
     with reserved_port() as port:
-        risks = CeleryBroker(application(broker_url=f"amqp://127.0.0.1:{port}", result_backend=backend)).risks()
+        risks = CeleryBroker(application(broker_url=f"amqp://127.0.0.1:{port}", result_backend=backend), None).risks()
     assert [risk.rule for risk in risks] == ["celery-broker"]
 
 

@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 from celery import Celery
 
-from bothends.celery.publishing import CeleryBroker
+from bothends.celery.broker import CeleryBroker
 from tests.brokers.test_redis import Server
 from tests.celery.project import first_argument
 from tests.ports import reserved_port
@@ -175,7 +175,7 @@ NOT_SHOWN = [("unknown", "eviction"), ("unknown", "fsync")]
 )
 def test_doctor_reports_a_redis_that_can_lose_calls(tmp_path, options, expected):
     with reserved_port() as port, closing(Server(tmp_path, port, *options)) as server:
-        risks = CeleryBroker(Celery(broker=server.url, set_as_current=False)).risks()
+        risks = CeleryBroker(Celery(broker=server.url, set_as_current=False), None).risks()
     assert [(risk.level, risk.rule) for risk in risks] == expected
     assert not any("persistence=unchecked" in risk.fix for risk in risks)  # Celery's URL has no such option
 

@@ -1,5 +1,6 @@
 """Lets a relay publish some records of an outbox to a second broker, such as Celery's, and all others to the service's own."""
 
+import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
@@ -31,6 +32,10 @@ class SecondBroker(Protocol):
     def takes(self, record: Outgoing) -> bool: ...
 
     def publisher(self) -> Publisher: ...
+
+    def run(self, stop: threading.Event, ready: threading.Event) -> None:
+        """Does the broker's own work on a thread beside the relay, until ``stop`` is set."""
+        ...
 
     def risks(self) -> list[ConfigurationRisk]:
         """Connects to the broker, and returns what ``doctor`` should report."""

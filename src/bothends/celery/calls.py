@@ -1,13 +1,15 @@
-"""Defines how a Celery call is stored in the outbox: as the finished messages that Celery would have given to kombu."""
+"""Defines how a Celery call is stored in the database: as the finished messages that Celery would have given to kombu."""
 
 import re
 import time
 import uuid
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime
 from typing import Any
 
 import msgspec
-from kombu import Exchange, Queue, binding, compression, serialization
+from celery.utils.functional import maybe_list
+from kombu import Exchange, Message, Queue, binding, compression, serialization
 from kombu.utils import json
 
 from bothends.base.events import TOPIC_MAX
@@ -20,6 +22,9 @@ CALL_HEADER = "bothends_call"
 PUBLISH_HEADER = "bothends_publish"
 """The header that differs each time a call is published. A redelivery by the broker leaves it unchanged."""
 _OPTIONS_OF_THE_CLIENT = ("retry", "retry_policy", "timeout", "confirm_timeout")
+_OF_DELIVERIES = ("x-death", "x-delivery-count", "x-acquired-count", "x-first-death", "x-last-death")
+"""The beginnings of the headers that brokers add to a message."""
+_NAME_MAX = 500
 _NOT_IN_TOPICS = re.compile(r"[^A-Za-z0-9._-]")
 
 
@@ -43,8 +48,7 @@ class StoredCeleryCall(msgspec.Struct, array_like=True):
 
     @property
     def topic(self) -> str:
-        """The relay holds back and counts records by topic. With a topic for each queue and task, a full queue delays no other,
-        and ``status`` shows the waiting calls by the name of their task."""
+        """The topic under which ``status`` counts the call. No broker has it."""
         return _NOT_IN_TOPICS.sub("_", f"{CELERY_TOPICS}{self.queue}.{self.task}")[:TOPIC_MAX]
 
 
@@ -106,6 +110,74 @@ def publish_arguments(call: StoredCeleryCall) -> list[dict[str, Any]]:
         publishes.append(options | {"body": message.body, "declare": declare, "expiration": expiration})
     publishes[0]["headers"] |= {CALL_HEADER: call.id, PUBLISH_HEADER: uuid.uuid4().hex}
     return publishes
+
+
+def as_message(call: StoredCeleryCall, accept: Any) -> Any:
+    """Returns the kombu message that a worker would receive for a call."""
+    fields = publish_arguments(call)[0]
+    return Message(
+        fields["body"],
+        **{name: fields[name] for name in ("content_type", "content_encoding", "headers")},
+        delivery_info={name: fields.get(name) or "" for name in ("exchange", "routing_key")},
+        properties={name: fields.get(name) for name in ("correlation_id", "reply_to", "priority")},
+        accept=serialization.prepare_accept_content(accept),
+    )
+
+
+def record_received(app: Any, message: Any, id: str, task: str) -> StoredCeleryCall:
+    """Returns a call that sends a received kombu message again. Raises TypeError or ValueError if it cannot be stored."""
+    headers = headers_of_sender(message)
+    if not message.errors:  # kombu has decompressed the body
+        headers.pop("compression", None)
+    routing = {name: message.delivery_info.get(name) or "" for name in ("exchange", "routing_key")}
+    queue = None if routing["exchange"] else app.amqp.queues.get(routing["routing_key"])
+    options = {
+        **routing,
+        **{name: message.properties.get(name) for name in ("correlation_id", "reply_to", "priority", "delivery_mode")},
+        "headers": headers,
+        "content_type": message.content_type,
+        "content_encoding": message.content_encoding,
+        "queues": [] if queue is None else [queue.as_dict(recurse=True)],
+        "exchanges": [],
+    }
+    body = message.body.encode(message.content_encoding or "utf-8") if isinstance(message.body, str) else bytes(message.body)
+    return StoredCeleryCall(id, task, routing["routing_key"], [StoredKombuMessage(body, json.dumps(options), None)])
+
+
+def headers_of_sender(message: Any) -> dict[str, Any]:
+    """Returns the headers of a kombu message without those that the relay and the broker have added."""
+    added = (CALL_HEADER, PUBLISH_HEADER, "redelivered")
+    return {
+        name: value
+        for name, value in (message.headers or {}).items()
+        if name not in added and not name.startswith(_OF_DELIVERIES)
+    }
+
+
+def identity_of(value: object) -> str:
+    """Returns a task id or a name as text that every database can store and index."""
+    text = "" if value is None else str(value)
+    return text.encode(errors="replace").decode().replace("\0", "?")[:_NAME_MAX]
+
+
+def stamps_of(stamps: object) -> list[str]:
+    """Returns one line of text for each value of each stamped header."""
+    pairs = stamps.items() if isinstance(stamps, Mapping) else ()
+    return [identity_of(ascii((str(name), str(value)))) for name, values in pairs for value in maybe_list(values) or ()]
+
+
+def time_of_call(id: str) -> float | None:
+    """Returns the Unix time in a call's id, which is a UUIDv7."""
+    return int(id[:8] + id[9:13], 16) / 1000 if re.match(r"[0-9a-f]{8}-[0-9a-f]{4}-7", id) else None
+
+
+def unix_of_header(value: object) -> float | None:
+    """Reads the header ``eta`` as a worker does. Returns None if there is none, or if only a worker can judge it."""
+    try:
+        moment = datetime.fromisoformat(str(value))
+        return max(0.0, (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp())
+    except (ValueError, OverflowError):
+        return None
 
 
 def _exchange_of(fields: dict[str, Any] | None) -> Any:

@@ -13,11 +13,12 @@ from bothends.base.config.resolving import need_database, resolve
 from bothends.base.system import wakeup
 from bothends.celery.calls import StoredCeleryCall, encode_call
 from bothends.core.message_names import CELERY_TASK_TYPE, task_from
-from bothends.errors import StoreUnavailable
+from bothends.errors import BothendsError, StoreUnavailable
 from bothends.outbox import Outbox, watch_session
 from bothends.service import Service
 from bothends.stores import Store, open_store
 from bothends.stores.caller_transaction import handle_of, join
+from bothends.stores.celery_calls.rows import CallInbox
 from bothends.stores.connection import Connection
 from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.guard import guard_of
@@ -32,6 +33,11 @@ KEEP_S = 7 * 86_400.0
 """For how long copies of a call, and redeliveries of an ``InboxTask``, are recognised."""
 _ANSWER_S = 3.0
 _RETRY_AFTER_S = 5.0
+_BRIEF_WAIT_S = 0.1
+
+
+def is_database_error(error: BaseException) -> bool:
+    return isinstance(error, BothendsError) or fault_of(error) is not None
 
 
 class CeleryDatabase:
@@ -42,6 +48,7 @@ class CeleryDatabase:
         # With a source of their own, calls are not kept by ``outbox_keep``. A manifest would list them in vain, since no
         # consumer of the service's broker ever receives them.
         self.source = f"{service.source}/{NAME}"
+        self.inbox = CallInbox(f"{service.name}.{NAME}", self.source)
         self._outbox = Outbox(
             service=service.name, source=self.source, schema=service.schema, relay_source=service.relay_source
         )
@@ -76,8 +83,8 @@ class CeleryDatabase:
         watch_session(tx, handle_of(tx, asynchronous=False), self.service.schema, CELERY_TASK_TYPE)
         join(tx, lambda dialect: self._add(dialect, row))
 
-    def add_and_commit(self, row: OutboxRow) -> None:
-        self.transact(partial(self._add, self.store.dialect.name, row), is_one_statement=self._is_marked)
+    def add_and_commit(self, row: OutboxRow, *, may_wait: bool = True) -> None:
+        self.transact(partial(self._add, self.store.dialect.name, row), is_one_statement=self._is_marked, may_wait=may_wait)
         self.wake_up_relays()
 
     def _add(self, dialect: Any, row: OutboxRow) -> Steps[None]:
@@ -85,15 +92,20 @@ class CeleryDatabase:
             self._is_marked = yield from mark_for_caller(open_store(f"{dialect}://", self.service.schema), NAME)
         yield from self._outbox._group(dialect).add([row])
 
-    def transact(self, make: Callable[[], Steps[T]], *, is_one_statement: bool = False) -> T:
+    def transact(
+        self, make: Callable[[], Steps[T]], *, is_one_statement: bool = False, is_read_only: bool = False, may_wait: bool = True
+    ) -> T:
         """Runs a step function in a transaction on this process's connection. It may run twice if the connection is lost.
 
         Raises StoreUnavailable if the database cannot be reached. For the next five seconds it does so without trying, so that
-        an outage does not slow down every call and every task.
+        an outage does not slow down every call and every task. Without ``may_wait``, it waits only briefly for SQLite's write
+        lock, which the caller itself may have.
         """
         if not self.store.dialect.has_server:  # an open SQLite connection must not be carried through Celery's forks
             with closing(self.store.connect()) as connection:
-                return in_transaction(connection, make)
+                if not may_wait:
+                    run(self.store.admin.limit_write_wait(_BRIEF_WAIT_S), connection)
+                return run(make(), connection) if is_read_only else in_transaction(connection, make)
         with self._lock:
             if time.monotonic() < self._down_until:
                 raise StoreUnavailable("the database could not be reached a moment ago")
@@ -101,7 +113,7 @@ class CeleryDatabase:
                 is_new = os.getpid() not in self._connections
                 try:
                     connection = self._connect() if is_new else self._connections[os.getpid()]
-                    return run(make(), connection) if is_one_statement else in_transaction(connection, make)
+                    return run(make(), connection) if is_one_statement or is_read_only else in_transaction(connection, make)
                 except BaseException as error:
                     if (lost := self._connections.pop(os.getpid(), None)) is not None:
                         lost.close()
@@ -110,6 +122,12 @@ class CeleryDatabase:
                     if is_new:  # otherwise the server may only have closed an idle connection
                         self._down_until = time.monotonic() + _RETRY_AFTER_S
                         raise StoreUnavailable(f"the database cannot be reached: {error}") from error
+
+    def close(self) -> None:
+        """Closes this process's connection. The next transaction opens another."""
+        with self._lock:
+            if (connection := self._connections.pop(os.getpid(), None)) is not None:
+                connection.close()
 
     def _connect(self) -> Connection:
         connection = self.store.connect(name="bothends celery", factory=self.store.guard_class(is_async=False))

@@ -2,10 +2,10 @@
 
 from typing import Any
 
-from bothends.celery import failures, sending, worker
+from bothends.celery import redriving, sending, worker
+from bothends.celery.broker import CeleryBroker
 from bothends.celery.database import CeleryDatabase
 from bothends.celery.inbox_task import guard_run
-from bothends.celery.publishing import CeleryBroker
 from bothends.celery.transactions import CallerTransactions
 from bothends.errors import ConfigError
 from bothends.service import Service
@@ -38,8 +38,8 @@ def install(app: Any, service: Service) -> None:
 
         transactions = DjangoTransactions()
     database = CeleryDatabase(service)
-    failures.declare_consumer(app, service)
-    service.second_broker = CeleryBroker(app)
+    redriving.declare_consumer(app, database)
+    service.second_broker = CeleryBroker(app, database)
     sending.intercept_calls(app, database, transactions)
     worker.guard_workers(app, database)
     for task in app._tasks.values():  # these may be older than the import of bothends; ``app.tasks`` would finalize ``app``

@@ -17,12 +17,11 @@ from kombu.common import maybe_declare
 from bothends.base.config.urls import mask
 from bothends.base.contexts import refuse_in_replayable
 from bothends.celery.calls import CALL_HEADER, PUBLISH_HEADER, RecordingProducer, StoredCeleryCall, publish_arguments
-from bothends.celery.database import CeleryDatabase
+from bothends.celery.database import CeleryDatabase, is_database_error
 from bothends.celery.overrides import advice_after_commit
 from bothends.celery.results import defer_subscriptions, reply_queue_of
 from bothends.celery.transactions import CallerTransactions
-from bothends.errors import BothendsError, EffectNotAllowed, InvalidEvent
-from bothends.stores.faults import fault_of
+from bothends.errors import EffectNotAllowed, InvalidEvent
 from bothends.telemetry import logs
 
 RETRIES: ContextVar[list[StoredCeleryCall] | None] = ContextVar("bothends_celery_retries", default=None)
@@ -70,16 +69,16 @@ class CeleryCallSender:
         is_retry = running is not None and running.request.id == task_id and not _IS_REPLACING.get()
         retries = RETRIES.get()
         # ``retry()`` and ``replace()`` raise after they have sent. If an ordinary task calls them inside its own ``atomic()``,
-        # that exception would roll the new message back, and the task would end without a trace.
+        # that exception would roll the new call back, and the task would end without a trace. So the call commits alone.
         ends_by_raising = (is_retry or _IS_REPLACING.get()) and retries is None
         elsewhere = producer.connection if _address_of(producer.connection) != self._address else None
         bypasses = not outbox or elsewhere is not None
         is_active = self.is_active()
-        if outbox and (bypasses or ends_by_raising or not is_active):
+        if outbox and (bypasses or not is_active):
             self._log_bypass(name, elsewhere, is_active)
         reply_queue = reply_queue_of(self.app, message)
         with switched_on(_IS_SENDING):
-            if not is_active or ends_by_raising or (bypasses and not IS_FOR_COMMIT.get()):
+            if not is_active or (bypasses and (ends_by_raising or not IS_FOR_COMMIT.get())):
                 if reply_queue is not None:
                     maybe_declare(reply_queue(producer.channel), retry=True)
                 return plain(producer, name, message, **options)
@@ -87,6 +86,8 @@ class CeleryCallSender:
             plain(recorder, name, message, **options)
         if bypasses:
             self.transactions.defer(task_id, partial(self._publish, recorder.call, elsewhere))
+        elif ends_by_raising:
+            self._commit_alone(recorder.call, may_wait=False)
         elif is_retry and retries is not None:
             retries.append(recorder.call)
         else:
@@ -101,9 +102,7 @@ class CeleryCallSender:
                 fix = "remove connection= or producer= from the call, or pass outbox=False"
                 _log.warning("call_bypassed", task=task, cause=cause, effect=_SENT_DIRECTLY, do=fix)
         else:
-            cause = (
-                "retry() or replace() sends it" if is_active else "Celery is eager, uses memory://, or runs in Django's tests"
-            )
+            cause = "Celery is eager, uses memory://, or runs in Django's tests"
             if self._is_new_warning(cause, task):
                 _log.info("call_bypassed", task=task, cause=cause, effect=_SENT_DIRECTLY)
 
@@ -154,11 +153,11 @@ class CeleryCallSender:
                 _log.warning("call_after_commit", task=call.task, place=place, effect=_LOST_IN_A_CRASH, do=fix)
             self._commit_alone(call)
 
-    def _commit_alone(self, call: StoredCeleryCall) -> None:
+    def _commit_alone(self, call: StoredCeleryCall, *, may_wait: bool = True) -> None:
         try:
-            self.database.add_and_commit(self.database.row_of(call))
+            self.database.add_and_commit(self.database.row_of(call), may_wait=may_wait)
         except Exception as error:
-            if not isinstance(error, BothendsError) and fault_of(error) is None:
+            if not is_database_error(error):
                 raise  # not about the database, such as a task's soft time limit
             # No transaction depends on this call, so the database is no reason to fail. If the row was committed after all,
             # the relay's message has the same call id, and a worker drops one of the two.

@@ -1,106 +1,141 @@
-"""Guards a Celery worker. It drops the copies that a relay has published, and stores failed tasks as dead letters.
+"""Guards a Celery worker. It drops the copies that a relay has published, and records the outcome of each call.
 
 Both happen in the worker's main process, which sees each message before the pool does, and outlives a killed child. So a copy
 triggers no signal and changes no result.
 """
 
-import time
 from collections.abc import Callable
-from functools import partial
+from functools import partial, wraps
 from typing import Any
 
-from billiard.einfo import ExceptionWithTraceback
-from celery import signals
-from celery.exceptions import Ignore, NotRegistered, Retry, Terminated
+from celery import Task, signals
+from celery.exceptions import NotRegistered
 from celery.worker.consumer.consumer import logger as consumer_logger
+from celery.worker.control import Panel
 from kombu.utils.imports import symbol_by_name
 
-from bothends.celery import failures
+from bothends.celery import failures, revocations
 from bothends.celery.attempts import note_arguments, note_retrying
 from bothends.celery.base_classes import warn_of_displaced_base
-from bothends.celery.calls import CALL_HEADER, PUBLISH_HEADER
-from bothends.celery.database import KEEP_S, NAME, CeleryDatabase
-from bothends.celery.inbox_task import guard_run, has_inbox_option
+from bothends.celery.calls import CALL_HEADER
+from bothends.celery.database import CeleryDatabase
+from bothends.celery.inbox_task import InboxTask, guard_run, has_inbox_option
+from bothends.celery.requests import tracked_request_class
 from bothends.celery.sending import note_replacing, sender_of
-from bothends.stores.common.markers import StandaloneInboxKey
+from bothends.celery.tracking import CallTracker
 from bothends.telemetry import logs
 
-_WARN_EVERY_S = 60.0
 _log = logs.get("celery")
 
 
-class RelayCopyFilter:
-    """Recognises a call that a relay has published a second time, because it was killed before it recorded the first.
+class WorkerGuard:
+    """Receives the signals of each worker on the broker of ``app`` that starts in this process."""
 
-    The first message of a call to arrive wins. Its redeliveries by the broker pass, as they do without bothends: a task with
-    ``acks_late`` relies on them.
-    """
-
-    def __init__(self, database: CeleryDatabase) -> None:
+    def __init__(self, app: Any, database: CeleryDatabase) -> None:
+        self._app = app
         self._database = database
-        self._warn_at = 0.0
+        self._tracker = CallTracker(database)
 
-    def is_copy(self, headers: dict[str, Any]) -> bool:
-        if CALL_HEADER not in headers:
-            return False
-        database = self._database
-        try:
-            key = StandaloneInboxKey(f"{database.service.name}.{NAME}", database.source, headers[CALL_HEADER])
-            publish_id = bytes.fromhex(headers[PUBLISH_HEADER])
-            first = database.transact(lambda: database.store.markers.add(key, publish_id, None, keep_s=KEEP_S, wait=True))
-        except Exception as error:  # whatever is wrong with the database, losing the task would be worse than a copy
-            if time.monotonic() >= self._warn_at:
-                self._warn_at = time.monotonic() + _WARN_EVERY_S
-                _log.warning("copies_not_filtered", error=error, effect="tasks run even if a relay has published them twice")
-            return False
-        return first is not None and first.hash != publish_id
+    def _is_guarded(self, other: Any) -> bool:  # some projects start their workers with a second Celery object
+        return other is self._app or (sender_of(other) is None and other.conf.broker_read_url == self._app.conf.broker_read_url)
 
-
-def guard_workers(app: Any, database: CeleryDatabase) -> None:
-    """Prepares each worker on the broker of ``app`` that starts in this process, once it has imported its tasks."""
-    copies = RelayCopyFilter(database)
-
-    def is_guarded(other: Any) -> bool:  # some projects start their workers with a second Celery object
-        return other is app or (sender_of(other) is None and other.conf.broker_read_url == app.conf.broker_read_url)
-
-    def guard_tasks(sender: Any, **_: Any) -> None:
-        if not is_guarded(sender.app):
+    def guard_tasks(self, sender: Any, **_: Any) -> None:
+        """Prepares a worker once it has imported its tasks."""
+        if not self._is_guarded(sender.app):
             return
         sender.app.bothends_time_limits = (sender.time_limit, sender.soft_time_limit)  # the command line may have set them
+        signals.task_postrun.connect(self._note_run, weak=False, dispatch_uid=f"bothends {id(self)}")
         for task in sender.app.tasks.values():
             if "start_strategy" not in vars(task):
-                task.start_strategy = partial(_start_filtering, task.start_strategy, copies)
-                task.Request = _storing_failures(symbol_by_name(task.Request), database)
+                task.start_strategy = partial(self._start_strategy, task, task.start_strategy)
+                task.Request = tracked_request_class(symbol_by_name(task.Request), self._tracker)
                 task.replace = note_replacing(task.replace)
                 task.retry = note_retrying(task)
                 if has_inbox_option(task):
                     task.Request = _noting_arguments(task.Request)
                 guard_run(task)  # Celery does not bind a task that was added directly to its registry
 
-    def check_base_class(sender: Any, **_: Any) -> None:
-        if is_guarded(sender.app):
-            warn_of_displaced_base(sender.app, database)
+    def check_base_class(self, sender: Any, **_: Any) -> None:
+        if self._is_guarded(sender.app):
+            warn_of_displaced_base(sender.app, self._database)
 
-    def store_unknown(sender: Any, message: Any, name: str, **_: Any) -> None:
-        if is_guarded(sender.app) and not copies.is_copy(message.headers or {}):
-            failures.store(app, database, message, NotRegistered(name), "")
+    def store_unknown(self, sender: Any, message: Any, name: str, **_: Any) -> None:
+        if self._is_guarded(sender.app):
+            self._store_unreadable(message, NotRegistered(name))
 
-    signals.worker_init.connect(guard_tasks, weak=False)
-    signals.worker_ready.connect(check_base_class, weak=False)
-    signals.task_unknown.connect(store_unknown, weak=False)
+    def stop(self, sender: Any, **_: Any) -> None:
+        if self._is_guarded(sender.app):
+            self._tracker.stop()
+
+    def _note_run(self, sender: Any, **_: Any) -> None:
+        self._tracker.note_run(sender.request.get(CALL_HEADER))
+
+    def _store_unreadable(self, message: Any, error: BaseException) -> None:
+        tracker = self._tracker
+        if tracker.find(message) is not None or not tracker.arrive(message).is_copy:
+            tracker.settle(tracker.find(message))
+            failures.store_failed(self._app, tracker, message, error, "", is_counted=False)
+
+    def _guard_consumer(self, consumer: Any) -> None:
+        """Starts to track calls, and learns of the messages that Celery discards before they become a ``Request``."""
+        on_decode_error, on_invalid_task = consumer.on_decode_error, consumer.on_invalid_task
+
+        def store_undecodable(message: Any, error: Exception) -> Any:
+            self._store_unreadable(message, failures.Undecodable(error))
+            return on_decode_error(message, error)
+
+        def store_invalid(body: Any, message: Any, error: Exception) -> Any:
+            self._store_unreadable(message, failures.Undecodable(error))
+            return on_invalid_task(body, message, error)
+
+        consumer.on_decode_error, consumer.on_invalid_task = store_undecodable, store_invalid
+        if (sender := sender_of(self._app)) is not None and sender.is_active():
+            consumer.bothends_tracker = self._tracker
+            self._tracker.begin(consumer)
+
+    def _start_strategy(self, task: Any, start: Callable[..., Any], app: Any, consumer: Any, **options: Any) -> Any:
+        if "on_decode_error" not in vars(consumer):
+            self._guard_consumer(consumer)
+        handle, tracker = start(app, consumer, **options), self._tracker
+        uses_inbox = isinstance(task, InboxTask) or has_inbox_option(task)
+        has_own_strategy = task.Strategy != Task.Strategy
+
+        def handle_unless_copy(message: Any, body: Any, ack: Callable[..., None], *args: Any, **kwargs: Any) -> Any:
+            admission = tracker.arrive(message, uses_inbox=uses_inbox)
+            if admission.is_exhausted:
+                failures.store_failed(app, tracker, message, failures.started_too_often(), "", is_counted=False)
+            elif admission.is_copy:
+                _log.info("copy_dropped", task=message.headers.get("task"), id=message.headers.get("id"))
+            else:
+                if has_own_strategy:  # as in celery-batches; it need not report an outcome through its ``Request``
+                    tracker.end(tracker.find(message), "passed to the task's own strategy")
+                return handle(message, body, ack, *args, **kwargs)
+            return ack(consumer_logger, consumer.connection_errors)
+
+        return handle_unless_copy
 
 
-def _start_filtering(start: Callable[..., Any], copies: RelayCopyFilter, app: Any, consumer: Any, **options: Any) -> Any:
-    handle = start(app, consumer, **options)
+def guard_workers(app: Any, database: CeleryDatabase) -> None:
+    guard = WorkerGuard(app, database)
+    signals.worker_init.connect(guard.guard_tasks, weak=False)
+    signals.worker_ready.connect(guard.check_base_class, weak=False)
+    signals.task_unknown.connect(guard.store_unknown, weak=False)
+    signals.worker_shutdown.connect(guard.stop, weak=False)
 
-    def handle_unless_copy(message: Any, body: Any, ack: Callable[..., None], *args: Any, **kwargs: Any) -> Any:
-        headers = message.headers or {}
-        if not copies.is_copy(headers):
-            return handle(message, body, ack, *args, **kwargs)
-        _log.info("copy_dropped", task=headers.get("task"), id=headers.get("id"))
-        return ack(consumer_logger, consumer.connection_errors)
 
-    return handle_unless_copy
+def _storing_revocation(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Wraps a worker's handler of a revocation, which may come from a program without bothends, such as Flower."""
+
+    @wraps(command)
+    def store_and_revoke(state: Any, *args: Any, **arguments: Any) -> Any:
+        if (tracker := getattr(state.consumer, "bothends_tracker", None)) is not None:
+            tracker.write(partial(revocations.revoke, tracker.database, arguments))
+        return command(state, *args, **arguments)
+
+    return store_and_revoke
+
+
+Panel.data.update({name: _storing_revocation(Panel.data[name]) for name in revocations.COMMANDS})
 
 
 def _noting_arguments(request_class: Any) -> Any:
@@ -110,29 +145,3 @@ def _noting_arguments(request_class: Any) -> Any:
             note_arguments(self)
 
     return ArgumentNotingRequest
-
-
-def _storing_failures(request_class: Any, database: CeleryDatabase) -> Any:
-    class FailureStoringRequest(request_class):  # type: ignore[misc]
-        is_requeued = False
-        has_recovered = False
-
-        def reject(self, requeue: bool = False) -> None:
-            self.is_requeued = requeue and not self.acknowledged
-            super().reject(requeue=requeue)
-
-        def send_event(self, type: str, **fields: Any) -> None:
-            # When a task's process is lost, Celery 5.7 may retry the task, or find that it had succeeded.
-            self.has_recovered |= type in ("task-retried", "task-succeeded")
-            super().send_event(type, **fields)
-
-        def on_failure(self, exc_info: Any, *args: Any, **kwargs: Any) -> Any:
-            try:
-                return super().on_failure(exc_info, *args, **kwargs)
-            finally:  # only now is it known whether Celery has given the message back to the broker
-                error = exc_info.exception.exc if isinstance(exc_info.exception, ExceptionWithTraceback) else exc_info.exception
-                is_expected = isinstance(error, (Retry, Ignore, Terminated, *self.task.throws))
-                if not (self.is_requeued or self.has_recovered or is_expected):
-                    failures.store(self.app, database, self.message, error, exc_info.traceback or "")
-
-    return FailureStoringRequest

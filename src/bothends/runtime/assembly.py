@@ -108,6 +108,12 @@ class RelayAndWorkerBuilder:
             if assignment["role"] in ("relay", "both"):
                 outboxes = self._app.outboxes(assignment.get("service"))
                 components += [self._relay(outbox, assignment) for outbox in outboxes]
+                components += [
+                    RelayOrWorkerRunHandle(f"{second.name} calls {service.name}", second.run, helps=True)
+                    for outbox in outboxes
+                    for service in outbox.services
+                    if (second := service.second_broker) is not None
+                ]
                 purged |= {service: [] for outbox in outboxes for service in outbox.services}
                 describes["outboxes"] = [outbox.name for outbox in outboxes]
             if assignment["role"] in ("work", "both"):

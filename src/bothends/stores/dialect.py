@@ -187,6 +187,10 @@ class AdminSteps(SqlBuilder):
         ``silent_s`` seconds without a statement. Does nothing if only one transaction can write at a time."""
         yield from ()
 
+    def limit_write_wait(self, wait_s: float) -> Steps[None]:
+        """Limits how long this connection waits for the write lock. Does nothing if several transactions can write at once."""
+        yield from ()
+
     @abstractmethod
     def exists(self) -> Sql:
         """Returns a query for one boolean: whether bothends's tables exist."""

@@ -60,7 +60,7 @@ class StandaloneInboxSteps:
                 "insert into {s}.inbox (consumer, source, id, hash, result, expires) "
                 "select c.id, :source, :id, :hash, :result, {unix} + :keep_s from {s}.consumers c where c.group_name = :group",
                 returning="1",
-                **self._where(key),
+                **self.parameters(key),
                 hash=hash,
                 result=result,
                 keep_s=keep_s,
@@ -87,7 +87,7 @@ class StandaloneInboxSteps:
             "update {s}.inbox set result = :result where consumer = (select id from {s}.consumers where group_name = :group) "
             "and id = :id and source = :source and result is null",
             returning="1",
-            **self._where(key),
+            **self.parameters(key),
             result=result,
         )
         return bool(changed.rows)
@@ -96,7 +96,7 @@ class StandaloneInboxSteps:
         """Returns the number of the consumer's row, and creates the row if there is none. Runs in the caller's transaction."""
         if not (yield from self._find(key)):
             yield from self._register(key)
-        group = self._where(key)["group"]
+        group = self.parameters(key)["group"]
         return int((yield self._admin.sql("select id from {s}.consumers where group_name = :group", group=group)).rows[0][0])
 
     def lock_consumer(self, name: str) -> Steps[None]:
@@ -104,14 +104,15 @@ class StandaloneInboxSteps:
         Runs in the caller's transaction."""
         return self._admin.lock(f"consumer {name}")
 
-    def _where(self, key: StandaloneInboxKey) -> dict[str, str]:
+    def parameters(self, key: StandaloneInboxKey) -> dict[str, str]:
+        """Returns the SQL parameters that identify an inbox row. ``group`` may match no consumer until ``add`` has run."""
         return {"group": self._groups.get(key.consumer, key.consumer), "source": key.source, "id": key.id}
 
     def _row(self, key: StandaloneInboxKey) -> Steps[ExistingInboxRow | None]:
         selected = yield self._admin.sql(
             "select cast(state as {type:text}), hash, result from {s}.inbox where id = :id and source = :source "
             "and consumer = (select id from {s}.consumers where group_name = :group)",
-            **self._where(key),
+            **self.parameters(key),
         )
         if not selected.rows:
             return None

@@ -5,7 +5,7 @@ from typing import Any, ClassVar
 
 from bothends.base.system.processes import boot_clock, boot_id
 from bothends.stores.dialect import AdminSteps, Dialect
-from bothends.stores.steps import Sql
+from bothends.stores.steps import Sql, Steps
 
 SQLITE = Dialect(
     name="sqlite",
@@ -69,6 +69,9 @@ class SqliteAdminSteps(AdminSteps):
 
     def last_bytes(self, column: str, count: int) -> str:
         return f"substr(cast({column} as blob), -{count:d})"
+
+    def limit_write_wait(self, wait_s: float) -> Steps[None]:
+        yield Sql(f"pragma busy_timeout = {round(wait_s * 1000):d}")
 
     def exists(self) -> Sql:
         return Sql("select exists (select 1 from sqlite_master where name = 'bothends_meta')")
