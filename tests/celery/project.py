@@ -121,6 +121,15 @@ class CeleryProject(Project):
         """Returns the tasks of the calls in the outbox, in their order. For tests without a relay."""
         return [topic.rpartition(".")[2] for (topic,) in self.sql(f"select topic from {self.table('outbox')} order by seq")]
 
+    def calls(self, columns="state"):
+        """Returns these columns of the calls that a relay has taken from the outbox, in the order of the calls."""
+        found = self.sql(f"select {columns} from {self.table('celery_calls')} where task <> '' order by id")
+        return found if "," in columns else [value for (value,) in found]
+
+    def letters(self, columns="reason", state="open"):
+        found = self.sql(f"select {columns} from {self.table('dead_letters')} where state = '{state}' order by id")
+        return found if "," in columns else [value for (value,) in found]
+
     def connect(self):
         return Connection(self.broker, transport_options=self.options)
 

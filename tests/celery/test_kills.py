@@ -175,7 +175,7 @@ def test_each_committed_call_takes_effect_once(project, tasks, redis_url, proxy_
     project.kill(relays)
     project.relay()
     project.until(
-        lambda: project.json("status")["outboxes"][0]["waiting"] == 0 and not project.sql("select 1 from bothends.held")
+        lambda: project.json("status")["outboxes"][0]["waiting"] == 0 and not {"waiting", "held"} & set(project.calls())
     )
     project.script("note.delay('last')")
     project.until(lambda: "last" in effects(project))

@@ -41,7 +41,7 @@ def test_a_message_is_the_same_as_if_it_was_sent_directly(project):
         from datetime import UTC, datetime
         from decimal import Decimal
 
-        options = dict(task_id="same", eta=datetime(2100, 1, 1, tzinfo=UTC), expires=datetime(2030, 1, 1, tzinfo=UTC))
+        options = dict(task_id="same", eta=datetime(2020, 1, 1, tzinfo=UTC), expires=datetime(2030, 1, 1, tzinfo=UTC))
         options |= dict(priority=6, headers={"tenant": "ada"}, compression="gzip", time_limit=9, link=total.s("next"))
         for outbox in (False, True):
             note.apply_async([Decimal("1.50")], outbox=outbox, **options)
@@ -74,21 +74,12 @@ def test_a_full_queue_holds_up_no_other_and_a_deleted_one_is_declared_again(on_r
     """)
     project.relay()
     assert sorted(map(first_argument, take(project, "default", 3))) == [0, 1, 2]
-    project.until(lambda: project.sql("select count(*) from bothends.held") == [(2,)])
+    project.until(lambda: project.calls().count("held") == 2)
     with project.connect() as connection:
         connection.default_channel.queue_delete(project.queue("default"))
     project.script("note.delay('after the deletion')")
     assert list(map(first_argument, take(project, "default", 1))) == ["after the deletion"]
     assert sorted(map(first_argument, take(project, "full", 3))) == [0, 1, 2]
-
-
-def test_a_call_that_cannot_be_encoded_is_dead_and_holds_up_no_other(on_rabbitmq):
-    project = on_rabbitmq
-    project.migrate()
-    project.script("import uuid; note.apply_async(['bad'], headers={'request': uuid.uuid4()}); note.delay('good')")
-    project.relay()
-    assert list(map(first_argument, take(project, "default", 1))) == ["good"]
-    project.until(lambda: project.sql("select state, reason from bothends.held") == [("dead", "invalid")])
 
 
 def test_while_the_broker_is_down_calls_wait_in_view_and_events_flow(project, proxy_before):
@@ -104,7 +95,7 @@ def test_while_the_broker_is_down_calls_wait_in_view_and_events_flow(project, pr
             outbox.add(OrderPlaced("17"))
     """
     project.script(program, BROKER=url)
-    project.until(lambda: project.effects() == ["17"] and project.sql("select count(*) from bothends.held") == [(2,)])
+    project.until(lambda: project.effects() == ["17"] and project.calls() == ["held", "held"])
     topic = f"celery.{project.queue('default')}.shop.tasks.note"
     [outbox] = project.json("status")["outboxes"]
     assert [row["held"] for row in outbox["topics"] if row["topic"] == topic] == [2]
@@ -119,7 +110,7 @@ def test_while_the_broker_is_down_calls_wait_in_view_and_events_flow(project, pr
     assert topic not in doctor + project.manage("bothends", "topics", "check")
     proxy.restore("server")
     assert sorted(map(first_argument, take(project, "default", 2))) == ["called by the handler of 17", "waits"]
-    project.until(lambda: not project.sql("select 1 from bothends.held"))
+    project.until(lambda: "held" not in project.calls())
     project.manage("bothends", "health")
 
 
@@ -131,9 +122,9 @@ def test_a_silent_broker_does_not_stop_the_relay(project, proxy_before):
     take(project, "default", 1)
     proxy.silence("server", "answers")
     project.script("note.delay('during')", BROKER=url)
-    project.until(lambda: project.sql("select state from bothends.held") == [("unavailable",)])
+    project.until(lambda: "held" in project.calls())
     proxy.restore("server")
-    project.until(lambda: not project.sql("select 1 from bothends.held"))
+    project.until(lambda: project.calls() == ["sent", "sent"])
     assert set(map(first_argument, project.take("default"))) == {"during"}
 
 

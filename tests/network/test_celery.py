@@ -41,7 +41,7 @@ def test_calls_wait_and_events_flow_while_the_relay_has_no_route_to_celerys_brok
 
     deployment.network.lose_route(app, broker)
     deployment.call()
-    deployment.until(lambda: deployment.database.rows("select 1 from bothends.held"))
+    deployment.until(lambda: deployment.database.rows("select 1 from bothends.celery_calls where state = 'held'"))
     deployment.see_effects_on(app)
 
     deployment.network.restore_route(app, broker)
