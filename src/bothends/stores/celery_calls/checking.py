@@ -45,11 +45,12 @@ def send_again(store: Store, inbox: CallInbox, ids: Sequence[str]) -> Steps[None
 
 def queues_with_calls(store: Store, after: str | None, most: int) -> Steps[list[QueueWithCalls]]:
     """Returns, in the order of their names, the queues after ``after`` that have sent calls. Reads one row for each queue."""
-    first = "select min(queue) from {s}.celery_calls where state = 'sent' and queue"
+    sent, first = "select queue from {s}.celery_calls where state = 'sent'", "order by queue limit 1"
     workers = "select 1 from {s}.celery_workers w where w.queue = q.name"
     result = yield store.admin.sql(
-        f"with recursive q (name, number) as (select ({first} {'>=' if after is None else '>'} :after), 1 union all "
-        f"select ({first} > q.name), number + 1 from q where q.name is not null and number < {most:d}) "
+        f"with recursive q (name, number) as (select ({sent} and queue {'>=' if after is None else '>'} :after {first}), "
+        f"1 union all select ({sent} and queue > q.name {first}), number + 1 from q "
+        f"where name is not null and number < {most:d}) "
         f"select name, exists ({workers}), exists ({workers} and w.busy_until > {{now}}) from q where name is not null "
         "order by number",
         after=after or "",
@@ -102,7 +103,8 @@ def end_closed(store: Store, inbox: CallInbox, most: int) -> Steps[int]:
     """Ends dead calls whose dead letter was closed without a redrive of this row. Returns how many calls it has looked at."""
     admin = store.admin
     due = yield admin.sql(
-        f"select id, letter from {{s}}.celery_calls where state = 'dead' and deadline < {{now}} limit {most:d} {{skip}}"
+        f"select id, letter from {{s}}.celery_calls where state = 'dead' and deadline < {{now}} "
+        f"order by deadline limit {most:d} {{skip}}"
     )
     if not due.rows:
         return 0

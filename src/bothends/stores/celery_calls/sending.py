@@ -99,7 +99,8 @@ def _revocation_id(name: str) -> str:
 def next_due_s(store: Store) -> Steps[dict[str, float]]:
     """Returns, for the states ``waiting`` and ``held``, the seconds until the next call is due. Omits a state without calls."""
     states = ("waiting", "held")
-    queries = (f"(select -{{age:min(deadline)}} from {{s}}.celery_calls where state = '{state}')" for state in states)
+    first = "order by deadline limit 1"  # with outdated statistics, min() reads every call in that state
+    queries = (f"(select -{{age:deadline}} from {{s}}.celery_calls where state = '{state}' {first})" for state in states)
     result = yield store.admin.sql(f"select {', '.join(queries)}")
     return {state: left_s for state, left_s in zip(states, result.rows[0], strict=True) if left_s is not None}
 
