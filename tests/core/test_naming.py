@@ -30,3 +30,18 @@ def test_a_fingerprint_tells_whether_it_is_of_one_task():
     assert len(own) == len(shared)
     assert (is_cause_of(own, "a.b"), is_cause_of(own, "a.c"), is_cause_of(shared, "a.b")) == (True, False, False)
     assert (cause_of_subtype(own, "a.b"), cause_of_subtype(shared, None), cause_of_subtype("", "a.b")) == (own, shared, "")
+
+
+@pytest.mark.parametrize(
+    ("task", "name"),
+    [
+        ("send_reminder", "send_reminder"),
+        ("mail: sum-of <two>", "mail: sum-of <two>"),
+        ("a\n\x1b[2J\u202e\ud800", r"a\n\x1b[2J\u202e\ud800"),
+        ("ü" * (NAME_MAX + 1), "ü" * (NAME_MAX - 1) + "…"),
+        ("", "celery.task"),
+    ],
+    ids=["plain", "markup", "unprintable", "long", "empty"],
+)
+def test_any_text_names_a_celery_task_in_printable_form(task, name):
+    assert name_from("celery.task", task) == name_from("celery.task", name) == name

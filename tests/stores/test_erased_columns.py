@@ -15,6 +15,7 @@ _RECORD = "topic type record_log record_partition record_offset timestamp_ms pos
 ERASED = {
     "audit": "target reason detail",
     "blocked_keys": "consumer topic keyed key state next_at epoch lease_until worker since line turn",
+    "celery_calls": "message stamps note letter",
     "dead_letters": "body headers error history key record_key keyed",
     "delayed": f"{_EVENT} seq lane deliver_at",
     "effects": "result outputs error key",
@@ -36,6 +37,7 @@ ERASED = {
 
 STAYS = {
     "ids and hashes, by which nothing runs twice and no loss is hidden": {
+        "celery_calls": "id task_id caused_by",
         "dead_letters": "source message_id hash edited_hash",
         "dropped": "consumer id source at",
         "effects": "source message_id",
@@ -65,6 +67,9 @@ STAYS = {
     "an operator's words about many messages, which nothing ties to a key": {"dead_holds": "note", "redrive_jobs": "reason"},
     "names from the code, states, counts, positions and times": {
         "audit": "id at by verb",
+        "celery_calls": "task queue state due_at deadline changed_at attempts refusals worker deliveries starts uses_inbox "
+        "revoked failed",
+        "celery_workers": "queue name live_until busy_until",
         "consumer_hours": "consumer hour handled copies redelivered",
         "consumers": "id name group_name former database service owner started_at start_at topics broker topic_ids paused "
         "parked_full seen_at processed purged_until",

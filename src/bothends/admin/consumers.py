@@ -15,6 +15,7 @@ from bothends.service import Service
 from bothends.service.rules import GAP_PATIENCE_MAX
 from bothends.stores import coverage
 from bothends.stores.carried_over import carried
+from bothends.stores.celery_calls.discarding import end_calls_of_consumer
 from bothends.stores.common.sequences import wait_longer
 from bothends.stores.consumers import WORKER_GONE_S, StoredConsumer, functions_of, seen
 from bothends.stores.contract import AdminSteps
@@ -173,6 +174,7 @@ def forget(admin: AdminSteps, name: str, actor: AuditActor, *, unhandled: bool =
     if row.handled and row.topics:
         types = [*(yield from functions_of(admin, row.id)), *(yield from seen(admin, "received", row.id))]
         yield from coverage.note_retired(admin, types)
+    yield from end_calls_of_consumer(admin, row.id)
     yield from consumer_rows.mark_forgotten(admin, row.id)
     yield from audit(admin, actor, "consumers forget", row.name, {"group": row.group, **counts})
 

@@ -4,7 +4,8 @@ No table stores this tree. An event is linked to its cause in three ways:
 
 - A handler derives the ids of its events from the message's id, so the possible ids can be looked up.
 - A saga instance stores its steps and the ids of the messages that it has received.
-- Replies, and events with a chosen id, name their cause in an attribute. The outboxes and the broker's log are searched for it.
+- Replies, Celery calls and events with a chosen id name their cause. The outboxes, the table of Celery calls and the broker's
+  log are searched for it.
 
 The search goes through the tree level by level, and looks up all ids of a level together.
 """
@@ -20,15 +21,18 @@ from typing import Any, NamedTuple, TypeVar
 from bothends.admin import story_sagas, trace
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.running import traced
+from bothends.admin.story_celery import find_entries_with_calls
 from bothends.admin.trace import IN_OUTBOX, Entry, LogSearch, in_order, time_of
 from bothends.admin.unreceived import find_unreceived
 from bothends.base.config.urls import mask
 from bothends.base.ids import derived_id, instance_id
 from bothends.core.display import parse, shown
+from bothends.core.message_names import CELERY_TASK_TYPE
 from bothends.core.times import rfc3339
 from bothends.errors import BothendsError
 from bothends.service import Service
 from bothends.stores.carried_over import carried_to_show, id_name
+from bothends.stores.celery_calls.tracing import calls_caused_by
 from bothends.stores.consumers import StoredConsumer, recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations.trace import EventFoundByKey, causes_in_outbox, unpublished_ids
@@ -221,7 +225,7 @@ class StorySearch:
     def _walk(self, roots: Sequence[str]) -> None:
         """Looks up the roots and the proposed events, and then whatever each level leads to."""
         level = [self._events.setdefault(id, _Event(id)) for id in roots]
-        found = self._look_up(roots)
+        found = self._look_up(roots, may_scan=len(roots) == 1 and self._key is None)
         for event in level:
             # All messages that could not be decoded have the empty id, so only the key tells them apart.
             event.entries = [entry for entry in found.get(event.id, []) if event.id or entry.get("key") == self._key]
@@ -232,12 +236,13 @@ class StorySearch:
             self._propose_for(level)
             level = self._take_proposed()
 
-    def _look_up(self, ids: Sequence[str]) -> dict[str, list[Entry]]:
+    def _look_up(self, ids: Sequence[str], *, may_scan: bool = False) -> dict[str, list[Entry]]:
         found: dict[str, list[Entry]] = {}
         for database, consumers in self._consumers.items():
             for start in range(0, len(ids), _IDS_PER_QUERY):
                 some = ids[start : start + _IDS_PER_QUERY]
-                find = partial(trace.find_entries, consumers=[consumer for consumer, _ in consumers], ids=some)
+                stored = [consumer for consumer, _ in consumers]
+                find = partial(find_entries_with_calls, consumers=stored, ids=some, note=self._note, may_scan=may_scan)
                 for id, entry in self._ask(database, find):
                     found.setdefault(id, []).append({"service": database.name, **entry})
         return found
@@ -268,6 +273,9 @@ class StorySearch:
     def _propose_for(self, level: Sequence[_Event]) -> None:
         for database, consumer, name in self._sagas():
             self._propose_from_saga(level, database, consumer, name)
+        for database in self._consumers if level else ():
+            for id, cause in self._ask(database, partial(calls_caused_by, message_ids=[event.id for event in level])):
+                self._propose(id, _Link(cause))
         for event in level:
             for database, consumers in self._consumers.items():
                 for consumer, name in consumers:
@@ -396,7 +404,8 @@ class StorySearch:
 
     def _search_log(self, log: LogSearch) -> None:
         """Follows the events that only the broker may know, because no outbox has kept their rows."""
-        events = list(self._events.values())
+        # Celery calls never pass through the service's broker.
+        events = [event for event in self._events.values() if event.first("type") != CELERY_TASK_TYPE]
         handling = {entry["service"] for event in events for entry in event.entries}
         is_deleted = any(
             database.name in handling and not database.store.dialect.keeps_published for database in self._services
@@ -464,16 +473,20 @@ class StorySearch:
         assert link is not None
         tree = self.tree(event.id)
         if link.consumer is None:
-            link = link._replace(**self._sender(self._events[link.parent], tree["source"]))
+            link = link._replace(**self._sender(self._events[link.parent], event))
         service = link.service or event.first("service")
         return {"service": service, "where": link.where, "consumer": link.consumer, **tree}
 
-    def _sender(self, cause: _Event, source: str | None) -> dict[str, Any]:
-        """Returns the service and the name of the consumer that has sent an event with this source, if only one can have."""
+    def _sender(self, cause: _Event, event: _Event) -> dict[str, Any]:
+        """Returns the service and the name of the consumer that has sent an event, if only one can have. A Celery call has no
+        service's source, but it is stored in its sender's database."""
+        source = event.first("source")
+        caller = event.first("service") if event.first("type") == CELERY_TASK_TYPE else None
         senders = {
             (entry["service"], entry["consumer"])
             for entry in cause.entries
-            if (declared := self._console.declared(entry.get("consumer", ""))) and declared.service.source == source
+            if (declared := self._console.declared(entry.get("consumer", "")))
+            and (declared.service.source == source or entry["service"] == caller)
         }
         return dict(zip(("service", "consumer"), senders.pop(), strict=True)) if len(senders) == 1 else {}
 

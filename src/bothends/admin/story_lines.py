@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Literal, NamedTuple
 
+from bothends.admin.story_celery import CALL
 from bothends.admin.trace import Entry
 from bothends.admin.unreceived import is_scheduled
 from bothends.core.display import amount, parse
@@ -116,8 +117,38 @@ def _describe(entry: Entry, entries: Sequence[Entry]) -> StoryLine | None:
             return StoryLine(entry, tone, "Not received yet", text, "", True, "bothends status")
         case "saga":
             return _describe_saga(entry)
+        case where if where == CALL:
+            return _describe_celery_call(entry, entries)
         case _:
             return _describe_at_producer(entry, entries)
+
+
+def _describe_celery_call(entry: Entry, entries: Sequence[Entry]) -> StoryLine | None:
+    call = f"(call {entry['id']})"
+    queue = f"the queue {entry['queue']}" if entry["queue"] else "Celery's broker"
+    worker = entry.get("worker", "a worker")
+    tone: Tone = "info"
+    match entry["state"]:
+        case "waiting" if "due_at" in entry:
+            title, text = "Scheduled", f"for {queue}"
+        case "waiting":
+            title, text = "Not sent yet", f"to {queue}: it waits for a relay"
+        case "held":
+            tone, title, text = "warn", "Held back", f"from {queue}"
+        case "sent":
+            title, text = "Sent", f"to {queue}, and not received yet"
+        case "arrived":
+            title, text = "Received", f"by {worker}, and not started yet"
+        case "started":
+            title, text = "Running now", f"on {worker}"
+        case "dead" if any(other["where"] == "dead letter" for other in entries):
+            return None
+        case "dead":
+            return StoryLine(entry, "soft", "Failed", f"and its dead letter is no longer stored {call}")
+        case _:
+            place = f"on {worker}" if "worker" in entry else f"in {queue}"
+            return StoryLine(entry, "soft", "Ended", f"{place}: {entry.get('outcome', 'finished')} {call}")
+    return StoryLine(entry, tone, title, f"{text} {call}", entry.get("error", ""), True, "bothends status")
 
 
 def _describe_at_producer(entry: Entry, entries: Sequence[Entry]) -> StoryLine:

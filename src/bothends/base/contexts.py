@@ -43,6 +43,8 @@ class _HandlerRunStateProtocol(Protocol):
     runner: Any
     outside_writes: Any
 
+    def only_message(self) -> Message | None: ...
+
     def note_outside_commit(self, line: str) -> None: ...
 
     def waiting(self) -> list[str]: ...
@@ -57,6 +59,13 @@ RUNNING: ContextVar[_HandlerRunStateProtocol | None] = ContextVar("bothends_runn
 """The handler run that the current thread or task belongs to."""
 ADD_TO_OUTBOX = "emit events, set timers or enqueue tasks"
 """The actions that add a row to the outbox, in the words of ``refuse_in_replayable``."""
+
+
+def handled_message() -> Message | None:
+    """Returns the message whose handler the current thread or task is running. Returns None outside a handler, and in a batch
+    of several messages."""
+    run = RUNNING.get()
+    return None if run is None or run.over else run.only_message()
 
 
 def refuse_in_replayable(what: str, run: _HandlerRunStateProtocol | None = None) -> None:

@@ -8,8 +8,10 @@ from contextlib import closing
 from functools import cached_property, partial
 from typing import Any, TypeVar
 
+from bothends.base.codecs.cloudevents import is_name
 from bothends.base.codecs.outbox_rows import OutboxRow, outbox_row
 from bothends.base.config.resolving import need_database, resolve
+from bothends.base.contexts import handled_message
 from bothends.base.system import wakeup
 from bothends.celery.calls import StoredCeleryCall, encode_call
 from bothends.core.message_names import CELERY_TASK_TYPE, task_from
@@ -73,8 +75,17 @@ class CeleryDatabase:
 
     def row_of(self, call: StoredCeleryCall) -> OutboxRow:
         """Raises InvalidEvent if the call is too large for the outbox."""
-        subject = task_from(CELERY_TASK_TYPE, call.task)
-        row = outbox_row(encode_call(call), self.source, call.topic, type=CELERY_TASK_TYPE, derived_id=call.id, subject=subject)
+        cause = handled_message()
+        row = outbox_row(
+            encode_call(call),
+            self.source,
+            call.topic,
+            type=CELERY_TASK_TYPE,
+            derived_id=call.id,
+            subject=task_from(CELERY_TASK_TYPE, call.task),
+            causation_id=cause.id if cause and is_name(cause.id) else None,
+            correlation_id=process if cause and is_name(process := cause.correlation_id or cause.id) else None,
+        )
         self._outbox.check(row)
         return row
 

@@ -17,9 +17,9 @@ from bothends.service import Consumer
 
 def check_readable(consumer: Consumer | None, record: Record, body: bytes | None) -> None:
     """Raises CliUsageError if the consumer could not decode ``record`` with this body."""
-    from bothends.engine.handling.transactions.delivery import problem_with
+    from bothends.admin.edits import problem_with_edit
 
-    if (problem := problem_with(consumer, record, body)) is not None:
+    if (problem := problem_with_edit(consumer, record, body)) is not None:
         raise CliUsageError(f"the consumer cannot decode the new body, so nothing was changed: {problem}; correct the body")
 
 

@@ -58,7 +58,7 @@ Fingerprint = Annotated[
 ]
 Why = Annotated[str | None, typer.Option("--dead-reason", help="Select dead letters with this reason, such as handler_error.")]
 Name = Annotated[
-    str | None, typer.Option("--name", metavar="NAME", help="Select dead letters with this event type or dotted task name.")
+    str | None, typer.Option("--name", metavar="NAME", help="Select dead letters with this event type or task name.")
 ]
 Older = Annotated[float | None, duration_option("--older-than", "Select dead letters that are older than this")]
 Limit = Annotated[int, typer.Option("--limit", min=1, max=LIST_MAX, help="The maximum number of entries.")]

@@ -31,7 +31,7 @@ _TIME_WIDTH = len("2026-01-01 00:00:00Z")
 
 
 def trace(
-    event_id: Annotated[str | None, typer.Argument(metavar="[ID]", help="The event's ID.")] = None,
+    event_id: Annotated[str | None, typer.Argument(metavar="[ID]", help="The ID of an event or a Celery task.")] = None,
     key: Annotated[str | None, typer.Option("--key", help="Trace the events with this key, such as an order number.")] = None,
     newest: Annotated[
         int, typer.Option("--newest", min=1, help="How many of the newest records to read from each partition.")

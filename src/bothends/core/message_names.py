@@ -13,6 +13,8 @@ TASK_TYPE = "django.task"
 CELERY_TASK_TYPE = "celery.task"
 CELERY_TOPICS = "celery."
 """The prefix of the topics under which Celery calls wait in the outbox. These topics are not created in any broker."""
+CELERY_CALL_HEADER = "bothends-call"
+"""The header of a Celery task's dead letter that has the id of its call."""
 TASK_TYPES = (TASK_TYPE, CELERY_TASK_TYPE)
 SUBTYPE_LABEL = "task"
 """What logs and findings call a subtype."""
@@ -43,7 +45,18 @@ def subtype_of(message: Message | None) -> str | None:
 
 
 def task_from(type: str, subject: str | None) -> str | None:
-    return subject if type in TASK_TYPES and subject and is_task_name(subject) else None
+    """Returns the name of the task that a message with this type and subject calls, or None. The name is printable text of at
+    most ``NAME_MAX`` characters, and is itself a valid subject. A Celery task's name can contain spaces and markup."""
+    if subject and type == CELERY_TASK_TYPE:
+        return _printable(subject)
+    return subject if type == TASK_TYPE and subject and _is_dotted_path(subject) else None
+
+
+def _printable(name: str) -> str:
+    """Escapes the unprintable characters of a name, and shortens a long one. Celery allows any text as a task's name."""
+    if not name.isprintable():
+        name = "".join(char if char.isprintable() else ascii(char)[1:-1] for char in name[: NAME_MAX + 1])
+    return name if len(name) <= NAME_MAX else f"{name[: NAME_MAX - 1]}…"
 
 
 def cause_of_subtype(fingerprint: str, task: str | None) -> str:
@@ -65,9 +78,9 @@ def _digits(text: str, count: int) -> str:
 
 
 @lru_cache(maxsize=1024)
-def is_task_name(text: str) -> bool:
-    """Returns whether ``text`` is a dotted path, as a task's name must be. So a name has no spaces, markup or control
-    characters, whoever sent the call."""
+def _is_dotted_path(text: str) -> bool:
+    """Returns whether ``text`` is a dotted path, as a Django task's name must be. So such a name has no spaces, markup or
+    control characters, whoever sent the call."""
     # A module's name may begin with a digit, or have a hyphen.
     parts = text.replace("-", "_").split(".")
     if len(text) > NAME_MAX or len(parts) < 2 or not text.isprintable():

@@ -12,7 +12,7 @@ from typing import Any, Literal
 import msgspec
 
 from bothends.base.codecs.cloudevents import unpack_attributes
-from bothends.core.message_names import TASK_TYPE, TASK_TYPES, name_from
+from bothends.core.message_names import TASK_TYPES, name_from, task_from
 from bothends.stores.dialect import AdminSteps, SqlBuilder
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
@@ -49,11 +49,13 @@ def is_named(admin: AdminSteps, name: str, column: Column, table: str = "", *, s
     """Returns an SQL condition for messages with this task name or event type, and its parameters, whose names end with
     ``suffix``."""
     at = f"{table}." if table else ""
-    if name_from(TASK_TYPE, name) != name:
+    types = ", ".join(f"'{type}'" for type in TASK_TYPES if task_from(type, name) == name)
+    if not types:
         return f"{at}type = :name{suffix}", {f"name{suffix}": name}
     # Both forms end with the name, or begin with its length, so no longer name matches.
-    packed = msgspec.msgpack.encode((_HEADER, name.encode())) if column == "headers" else f'"subject":"{name}"'
-    called = f"{at}type in {TASK_TYPES} and {admin.contains(f'{at}{column}', f'packed_name{suffix}')}"
+    attribute = f'"subject":{msgspec.json.encode(name).decode()}'
+    packed = msgspec.msgpack.encode((_HEADER, name.encode())) if column == "headers" else attribute
+    called = f"{at}type in ({types}) and {admin.contains(f'{at}{column}', f'packed_name{suffix}')}"
     return f"({at}type = :name{suffix} or {called})", {f"name{suffix}": name, f"packed_name{suffix}": packed}
 
 

@@ -7,9 +7,9 @@ import msgspec
 
 from bothends.admin.console import AdminSession
 from bothends.admin.diffs import diff
+from bothends.admin.edits import problem_with_edit
 from bothends.core.display import as_text, indented
 from bothends.core.redaction import Redactor
-from bothends.engine.handling.transactions.delivery import problem_with
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.errors import ConfigError
 from bothends.message import Record
@@ -79,7 +79,7 @@ def edited(console: AdminSession, consumer: str, record: Record, typed: str) -> 
         return EditedMessageBody(None, changes, str(error))
     if changes and after is not None:
         new = msgspec.json.format(new, indent=-1)
-    return EditedMessageBody(new, changes, problem_with(console.declared(consumer), record, new))
+    return EditedMessageBody(new, changes, problem_with_edit(console.declared(consumer), record, new))
 
 
 def cut_headers(headers: list[list[str]]) -> list[list[str]]:

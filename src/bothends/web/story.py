@@ -15,7 +15,7 @@ _LOG = LogSearch(newest=2_000)
 
 
 def message(visit: DashboardRequestContext, asked: inputs.Search) -> dict[str, Any]:
-    """The story of the event with this id, or else of the events with this key, including every event that they caused.
+    """The story of the event or Celery task with this id, or else of the events with this key, and of all that they caused.
 
     `story` has one tree for each event that no other event in it has caused. `searched` lists the databases that were searched.
     """
@@ -26,7 +26,7 @@ def message(visit: DashboardRequestContext, asked: inputs.Search) -> dict[str, A
     story = _trees(search)
     life = story[0]["trace"] if story and not events else []
     sources = {service.source for service in visit.console.app.services}
-    contents = (_stored(visit, row, text) for row in life if "consumer" in row or row["source"] in sources)
+    contents = (_stored(visit, row, text) for row in life if "consumer" in row or row.get("source") in sources)
     stored = next((content for content in contents if content is not None), None)
     return {
         "life": life,

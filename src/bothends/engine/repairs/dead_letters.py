@@ -5,9 +5,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from bothends.core.content_hash import content_hash
+from bothends.core.message_names import CELERY_TASK_TYPE
 from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
 from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.errors import ConfigError
+from bothends.stores.celery_calls.discarding import end_call_of_letter
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import dead_letter_rows, inbox_rows, key_rows
 from bothends.stores.operations.dead_letter_rows import DeadLetter, DeadLetterCutoff, DeadLetterSelection
@@ -119,7 +121,7 @@ def discard(admin: AdminSteps, letter_id: int, actor: AuditActor) -> Steps[bool]
     if letter.reason != "conflict":  # else the inbox row belongs to another message
         yield from inbox_rows.mark_discarded(admin, letter.inbox)
     released = yield from release_held_key(admin, letter)
-    yield from dead_letter_rows.mark_discarded(admin, letter_id)
+    yield from mark_discarded(admin, letter)
     detail: dict[str, object] = {"consumer": letter.consumer, "message_id": letter.message_id, "key_released": released}
     if letter.reason != "conflict" and (
         calls := (yield from inbox_rows.open_calls(admin, letter.consumer_id, [letter.message_id]))
@@ -127,6 +129,14 @@ def discard(admin: AdminSteps, letter_id: int, actor: AuditActor) -> Steps[bool]
         detail["open_calls"] = [call.name for call in calls]
     yield from audit(admin, actor, "dead discard", f"dead letter {letter_id}", detail)
     return True
+
+
+def mark_discarded(admin: AdminSteps, letter: DeadLetter) -> Steps[None]:
+    """Closes a dead letter as discarded. If it is a Celery task's, its call ends too, so that only the letter has the
+    arguments."""
+    yield from dead_letter_rows.close(admin, letter.id, "discarded")
+    if letter.type == CELERY_TASK_TYPE:
+        yield from end_call_of_letter(admin, letter.id)
 
 
 def release_held_key(admin: AdminSteps, letter: DeadLetter) -> Steps[bool]:

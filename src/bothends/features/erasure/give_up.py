@@ -13,7 +13,7 @@ from typing import TypeVar
 from bothends.admin.console import AdminDatabase
 from bothends.admin.keys import ConsumerReplyOutboxPair, answer, receiver_of
 from bothends.base.codecs import erased
-from bothends.engine.repairs.dead_letters import release_held_key
+from bothends.engine.repairs.dead_letters import letter_of, mark_discarded, release_held_key
 from bothends.features.erasure.search import ErasureKeySearch, is_gone
 from bothends.features.erasure.survey import (
     DecodedEventToErase,
@@ -25,6 +25,7 @@ from bothends.features.erasure.survey import (
     grouped,
 )
 from bothends.stores import Store
+from bothends.stores.celery_calls.discarding import erase_calls
 from bothends.stores.common.parked_messages import Name
 from bothends.stores.contract import AdminSteps
 from bothends.stores.erasure import erased_rows, key_search
@@ -144,7 +145,7 @@ def _discard_parked(
         if (locked := (yield from erased_rows.lock_parked(admin, queue, position))) is None:
             continue
         letter = locked[0] or (yield from dead_letter_rows.add_skipped(admin, queue, position))
-        yield from dead_letter_rows.close(admin, letter, "discarded")
+        yield from mark_discarded(admin, (yield from letter_of(admin, letter)))
         yield from key_rows.delete_parked(admin, queue, position)
         source, id = message.name
         yield from inbox_rows.mark_dead(admin, InboxKey(queue.consumer, id, source))
@@ -168,7 +169,7 @@ def _discard_dead_letters(admin: AdminSteps, rows: Sequence[ErasableMessageRow])
         if letter.reason != "conflict":  # else the inbox row belongs to another message
             yield from inbox_rows.mark_discarded(admin, letter.inbox)
         yield from release_held_key(admin, letter)
-        yield from dead_letter_rows.mark_discarded(admin, letter.id)
+        yield from mark_discarded(admin, letter)
         discarded.append((letter.consumer_id, letter.message_id))
     return discarded
 
@@ -198,6 +199,8 @@ def _withdraw_events(search: ErasureKeySearch, database: AdminDatabase, rows: Se
     admin = database.store.admin
     for batch in chunks([row for row in rows if row.table == "timers"]):
         yield from _try(search, database, partial(_cancel_timers, admin, batch))
+    for ids in chunks([row.name[1] for row in rows if row.table == "celery_calls"]):
+        yield from _try(search, database, partial(erase_calls, admin, ids, ("waiting", "held")))
     if waiting := [row for row in rows if row.table in _RELAYED_TABLES]:
         owners = database.ask(key_search.lane_owners(admin))
         for relay in {relay for _, relay, process, lasts in owners if is_gone(process, lasts, admin.dialect.has_server)}:

@@ -13,6 +13,7 @@ from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.features.erasure.give_up import give_up, mark_versions_handled
 from bothends.features.erasure.search import ErasureKeySearch
 from bothends.features.erasure.survey import ErasableMessageRow, ErasureSearchResult, UnhandledMessageToErase, chunks, grouped
+from bothends.stores.celery_calls.discarding import erase_calls
 from bothends.stores.contract import AdminSteps
 from bothends.stores.erasure import erased_rows
 from bothends.stores.lost_events.resends import release_lease, try_lease
@@ -47,8 +48,8 @@ def erase(
     for reader, arrivals in grouped(survey.abandoned, lambda arrival: arrival.reader).items():
         reader.database.transact(partial(mark_versions_handled, reader, arrivals))
     _erase_by_name(search, survey)
-    _erase_rows(search, [row for row in survey.rows if row.name in survey.replies])
-    _erase_rows(search, [row for row in survey.rows if row.name not in survey.replies])
+    _erase_rows(search, [row for row in survey.rows if row.name in survey.linked])
+    _erase_rows(search, [row for row in survey.rows if row.name not in survey.linked])
     return given_up, search.survey()
 
 
@@ -93,6 +94,8 @@ def _erase_rows(search: ErasureKeySearch, rows: Sequence[ErasableMessageRow]) ->
                 database.transact(partial(erased_rows.delete_events, admin, "outbox", refs))
             elif table == "delayed":
                 database.transact(partial(erased_rows.delete_events, admin, "delayed", refs))
+            elif table == "celery_calls":
+                database.transact(partial(erase_calls, admin, refs, ("dead", "ended")))
             elif table == "dead_letters":
                 database.transact(partial(erased_rows.erase_dead_letters, admin, refs))
             else:

@@ -15,6 +15,7 @@ from typing import TypeVar
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.running import runs
 from bothends.admin.topics import needs_broker, uses
+from bothends.base.celery_topics import celery_topic
 from bothends.base.codecs import erased, manifests
 from bothends.base.codecs.cloudevents import is_name
 from bothends.base.codecs.requests import REPLY_TO, REQUEST_ID, REQUEST_SOURCE
@@ -22,6 +23,7 @@ from bothends.base.system.processes import lives
 from bothends.core import consequences
 from bothends.core.display import shown
 from bothends.core.lanes import LANES, lane
+from bothends.core.message_names import CELERY_TOPICS
 from bothends.engine.relay.records import BODY, ID, KEY, SOURCE, TOPIC, added_at, rows_to_records
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.features.erasure.calls import TaskCallErasureSearch
@@ -34,6 +36,7 @@ from bothends.features.erasure.survey import (
     State,
     TaskCallMentioningKey,
     UnhandledMessageToErase,
+    call_of,
     chunks,
     grouped,
     name_of,
@@ -42,6 +45,7 @@ from bothends.features.erasure.topic_search import ErasureTopicSearch
 from bothends.message import Record, RecordPosition
 from bothends.service.first_release import as_carried
 from bothends.stores.carried_over import carried
+from bothends.stores.celery_calls.discarding import erasable_calls
 from bothends.stores.common import tasks
 from bothends.stores.common.parked_messages import Name
 from bothends.stores.consumers import StoredConsumer, recorded
@@ -77,6 +81,7 @@ _SAGA = (
     "its saga may have to undo steps; let it close, or run `bothends sagas abort` or `bothends sagas resolve` first "
     f"({consequences.ABORT})"
 )
+_AT_CELERY = "Celery's broker or one of its workers has the call; wait until it has ended, or revoke its task"
 _FOREIGN = "its consumer belongs to another application; name its topic with --topic"
 
 T = TypeVar("T")
@@ -113,6 +118,8 @@ class ErasureKeySearch:
         self._keys_by_id: dict[str, bytes] = {}
         self._names: dict[Name, None] = {}
         self._requests: set[Name] = set()
+        self._failed_calls: dict[bytes, None] = {}
+        """The ids of the Celery calls whose dead letters were found."""
         self._readers: list[ErasureConsumerAndDatabase] = []
         self._own: set[tuple[AdminDatabase, int]] = set()
         self._survey = ErasureSearchResult()
@@ -149,6 +156,7 @@ class ErasureKeySearch:
         for database in self.databases:
             self._search_received(database, wanted, self.target.has)
             self._search_tasks(database, wanted)
+            self._search_celery_calls(database)
             self._search_digests(database)
         if self._requests:
             self._search_replies()
@@ -355,9 +363,13 @@ class ErasureKeySearch:
         is_settled = received.state not in ("parked", "open")
         row = ErasableMessageRow(database, table, received.ref, topic, (received.source, received.id), is_settled)
         self._add_row(row, received.record)
+        if (call := call_of(received.record)) is not None:
+            self._failed_calls[call] = None
         if not is_settled:
             consumer: StoredConsumer | None = self.consumers[database].get(received.consumer)
-            stuck = None if (database, received.consumer) in self._own or self.target.topic else _FOREIGN
+            # Celery workers store dead letters for a consumer that no bothends worker may have run yet.
+            is_own_loop = consumer is not None and consumer.loop and consumer.name.startswith(self.console.prefixes(database))
+            stuck = None if (database, received.consumer) in self._own or is_own_loop or self.target.topic else _FOREIGN
             state: State = "parked" if received.state == "parked" else "dead"
             message = UnhandledMessageToErase(database.name, state, topic, received.id, consumer and consumer.name, stuck)
             self._survey.unhandled.append(message)
@@ -384,6 +396,31 @@ class ErasureKeySearch:
                 self._note_key(id.encode(), id)
                 if waits and id not in named:
                     self._survey.unhandled.append(UnhandledMessageToErase(database.name, "awaited", topic, id))
+
+    def _search_celery_calls(self, database: AdminDatabase) -> None:
+        """Finds the Celery calls whose ids are among the keys, and the calls of the dead letters that were found."""
+        before = len(self._survey.rows)
+        keys = self.target.keys if (self.target.topic or CELERY_TOPICS).startswith(CELERY_TOPICS) else {}
+        if failed := {id: None for id in self._failed_calls if id not in keys}:
+            self._search_events(database, ErasureCriteria(failed, b""), lambda _, id: id.encode() in failed)
+        ids = [id for key in keys | failed if is_name(id := key.decode(errors="replace"))]
+        for batch in chunks(ids):
+            for call in database.ask(erasable_calls(database.store.admin, batch)):
+                topic = celery_topic(call.queue, call.task)
+                is_settled = call.state in ("dead", "ended")  # a dead call is unhandled only through its dead letter
+                self._survey.rows.append(
+                    ErasableMessageRow(database, "celery_calls", (call.id,), topic, ("", call.id), is_settled)
+                )
+                self._note_key(call.id.encode() if call.id.encode() in keys else None, call.id)
+                if call.state in ("waiting", "held"):
+                    state: State = "scheduled" if call.is_scheduled else "unpublished"
+                    self._survey.unhandled.append(UnhandledMessageToErase(database.name, state, topic, call.id))
+                elif not is_settled:
+                    state = "running" if call.state == "started" else "unread"
+                    self._survey.unhandled.append(
+                        UnhandledMessageToErase(database.name, state, topic, call.id, stuck=_AT_CELERY)
+                    )
+        self._survey.linked |= {row.name for row in self._survey.rows[before:]}
 
     def _search_digests(self, database: AdminDatabase) -> None:
         """Finds messages by the key digests in stored results, errors and replies, which outlive the messages. Inboxes are
@@ -463,7 +500,7 @@ class ErasureKeySearch:
         for database in self.databases:
             self._search_events(database, wanted, is_reply)
             self._search_received(database, wanted, is_reply)
-        self._survey.replies = {row.name for row in self._survey.rows[before:]}
+        self._survey.linked |= {row.name for row in self._survey.rows[before:]}
 
     def _search_running(self, database: AdminDatabase) -> None:
         ids = {id for _, id in self._names}

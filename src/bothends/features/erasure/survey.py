@@ -11,6 +11,7 @@ from typing import Literal, NamedTuple, TypeVar
 from bothends.admin.console import AdminDatabase
 from bothends.core.content_hash import key_digest
 from bothends.core.display import shown
+from bothends.core.message_names import CELERY_CALL_HEADER, CELERY_TASK_TYPE
 from bothends.engine.handling.transactions import dead_letter_topic
 from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery, read, read_envelope
 from bothends.message import Record
@@ -68,7 +69,10 @@ class KeysToErase:
         return self.key_of(record, id) is not None and self.has_topic(record)
 
     def key_of(self, record: Record, id: str) -> bytes | None:
-        """Returns the record's key, or its id if it has no key, provided that this is one of the keys to erase."""
+        """Returns the record's key, or its id if it has no key, provided that this is one of the keys to erase. The dead
+        letter of a Celery task also matches the id of its call."""
+        if (call := call_of(record)) is not None and call in self.keys:
+            return call
         key = dict(record.headers).get(dead_letter_topic.KEY) if record.key is None else record.key
         key = id.encode(errors="replace") if key is None and id else key
         return key if key in self.keys else None
@@ -81,6 +85,12 @@ class KeysToErase:
                 role: Literal["do", "undo"] = "do" if command is step.command else "undo"
                 keys.append((message_id(instance, step.name, role) if command.key is None else command.key).encode())
         return [key for key in keys if key in self.keys]
+
+
+def call_of(record: Record) -> bytes | None:
+    """Returns the id of the call if the record is the dead letter of a Celery task, or its redriven copy."""
+    headers = dict(record.headers) if record.key is None else {}
+    return headers.get(CELERY_CALL_HEADER) if headers.get("ce_type") == CELERY_TASK_TYPE.encode() else None
 
 
 def name_of(record: Record) -> Name:
@@ -171,8 +181,9 @@ class ErasureSearchResult:
     """By service and table, the number of rows that have content under a message's id."""
     names: list[Name] = field(default_factory=list)
     """The source and id of each message with one of the keys."""
-    replies: set[Name] = field(default_factory=set)
-    """The source and id of each reply among ``rows``. A reply is linked to a key only through its request."""
+    linked: set[Name] = field(default_factory=set)
+    """The source and id of those ``rows`` that are linked to a key only through another row: a reply through its request, and a
+    Celery call through its dead letter."""
     unhandled: list[UnhandledMessageToErase] = field(default_factory=list)
     expected: list[DecodedEventToErase] = field(default_factory=list)
     """The events that consumers have not received. Once these are discarded, consumers must treat them as duplicates."""

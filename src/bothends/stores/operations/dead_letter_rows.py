@@ -356,11 +356,6 @@ def mark_redriven(admin: AdminSteps, letter_id: int) -> Steps[None]:
     yield admin.sql(query, id=letter_id)
 
 
-def mark_discarded(admin: AdminSteps, letter_id: int) -> Steps[None]:
-    """Marks a dead letter as discarded by an operator. Runs in the caller's transaction."""
-    yield admin.sql("update {s}.dead_letters set state = 'discarded', changed_at = {now} where id = :id", id=letter_id)
-
-
 def close(admin: AdminSteps, letter_id: int, state: Literal["done", "discarded"]) -> Steps[None]:
     """Closes a dead letter whose message needs no redrive. Runs in the caller's transaction."""
     yield admin.sql("update {s}.dead_letters set state = :state, changed_at = {now} where id = :id", state=state, id=letter_id)

@@ -1,12 +1,11 @@
 """Finds the rows of some events, or of one key, in all tables of a database."""
 
-from collections.abc import Iterable, Sequence
-from typing import Any, Literal, NamedTuple
+from collections.abc import Sequence
+from typing import Literal, NamedTuple, TypeVar
 
 import msgspec
 
 from bothends.base.codecs.cloudevents import unpack_attributes
-from bothends.core.message_names import TASK_TYPE
 from bothends.stores.common.parked_messages import KEY
 from bothends.stores.dialect import AdminSteps, SqlBuilder
 from bothends.stores.message_names import name_in, of_task
@@ -139,6 +138,9 @@ class EventFoundByKey(NamedTuple):
     where: str
 
 
+_NamedRow = TypeVar("_NamedRow", TracedOutboxRow, ParkedMessageLookupRow, DeadLetterLookupRow)
+
+
 # Events by id
 
 
@@ -153,7 +155,7 @@ def added_events(texts: SqlBuilder, table: OutboxTable, ids: Sequence[str]) -> S
     rows = [
         (*row[:-2], _attribute(row[-2], "correlationid"), _attribute(row[-2], "causationid"), row[-1]) for row in result.rows
     ]
-    return [TracedOutboxRow._make(_decode_task_name(row)) for row in rows]
+    return [_with_task_name(TracedOutboxRow._make(row)) for row in rows]
 
 
 def _attribute(attributes: str | None, name: str) -> str | None:
@@ -196,7 +198,7 @@ def parked_rows(texts: SqlBuilder, consumer: int, ids: Sequence[str]) -> Steps[l
         consumer=consumer,
         ids=texts.values(ids),
     )
-    return [ParkedMessageLookupRow._make(_decode_task_name(row)) for row in result.rows]
+    return [_with_task_name(ParkedMessageLookupRow._make(row)) for row in result.rows]
 
 
 def dead_letter_rows(texts: SqlBuilder, consumer: int, ids: Sequence[str]) -> Steps[list[DeadLetterLookupRow]]:
@@ -206,7 +208,7 @@ def dead_letter_rows(texts: SqlBuilder, consumer: int, ids: Sequence[str]) -> St
         consumer=consumer,
         ids=texts.values(ids),
     )
-    return [DeadLetterLookupRow._make(_decode_task_name(row)) for row in result.rows]
+    return [_with_task_name(DeadLetterLookupRow._make(row)) for row in result.rows]
 
 
 def effect_rows(texts: SqlBuilder, consumer: int, ids: Sequence[str]) -> Steps[list[ExternalCallStatusRow]]:
@@ -219,9 +221,9 @@ def effect_rows(texts: SqlBuilder, consumer: int, ids: Sequence[str]) -> Steps[l
     return [ExternalCallStatusRow._make(row) for row in result.rows]
 
 
-def _decode_task_name(row: Sequence[Any]) -> Iterable[Any]:
-    """Replaces the last column, which ``of_task`` has read, by the task's name."""
-    return *row[:-1], name_in(TASK_TYPE, row[-1]) if row[-1] else None
+def _with_task_name(row: _NamedRow) -> _NamedRow:
+    """Replaces the field ``name``, which ``of_task`` has read, by the task's name."""
+    return row._replace(name=name_in(row.type, row.name) if row.name else None)
 
 
 def dropped_ids(texts: SqlBuilder, consumer: int, ids: Sequence[str]) -> Steps[list[str]]:

@@ -19,6 +19,7 @@ from bothends.engine.handling.transactions.consumer_config import ConsumerRuntim
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.key_digests import digest_keys
 from bothends.errors import EffectNotAllowed
+from bothends.message import Message
 from bothends.service.requests.reply_rows import BufferedReply, waiting_commands
 from bothends.service.requests.request import HandlerOutgoingAskTracker
 from bothends.stores.guard import too_late
@@ -83,6 +84,10 @@ class HandlerScope:
     @property
     def delivery(self) -> Delivery:
         return self._delivery
+
+    def only_message(self) -> Message | None:
+        """Returns the message of this run, or None if the run has several."""
+        return self._delivery.message if len(self._deliveries) == 1 else None
 
     def own(self, steps: Steps[Any]) -> Any:
         """Executes statements of bothends itself on the worker's connection: in the run's transaction, or outside a transaction
