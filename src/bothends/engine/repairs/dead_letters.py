@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from bothends.core.content_hash import content_hash
-from bothends.core.message_names import CELERY_TASK_TYPE
 from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
 from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.errors import ConfigError
@@ -132,11 +131,9 @@ def discard(admin: AdminSteps, letter_id: int, actor: AuditActor) -> Steps[bool]
 
 
 def mark_discarded(admin: AdminSteps, letter: DeadLetter) -> Steps[None]:
-    """Closes a dead letter as discarded. If it is a Celery task's, its call ends too, so that only the letter has the
-    arguments."""
+    """Closes a dead letter as discarded, and removes the other stored copy of its content, if there is one."""
     yield from dead_letter_rows.close(admin, letter.id, "discarded")
-    if letter.type == CELERY_TASK_TYPE:
-        yield from end_call_of_letter(admin, letter.id)
+    yield from end_call_of_letter(admin, letter)
 
 
 def release_held_key(admin: AdminSteps, letter: DeadLetter) -> Steps[bool]:

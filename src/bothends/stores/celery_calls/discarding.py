@@ -4,8 +4,10 @@ run in the caller's transaction."""
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
+from bothends.core.message_names import CELERY_TASK_TYPE
 from bothends.stores.celery_calls.tracing import calls_of_letters
 from bothends.stores.dialect import AdminSteps
+from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.steps import Steps
 
 _KEEP_S = 86_400.0
@@ -24,15 +26,16 @@ class ErasableCeleryCall(NamedTuple):
     is_scheduled: bool
 
 
-def end_call_of_letter(admin: AdminSteps, letter_id: int) -> Steps[None]:
+def end_call_of_letter(admin: AdminSteps, letter: DeadLetter) -> Steps[None]:
     """Ends the call of a dead letter that is being discarded. Leaves a call alone that has turned up or was sent again, or that
     has another dead letter by now."""
-    for call in (yield from calls_of_letters(admin, [letter_id])).values():
+    if letter.type != CELERY_TASK_TYPE:
+        return
+    for call in (yield from calls_of_letters(admin, [letter.id])).values():
         yield admin.change(
-            f"{_END} where id = :call and state = 'dead' "
-            "and letter = (select message_id from {s}.dead_letters where id = :letter)",
+            f"{_END} where id = :call and state = 'dead' and letter = :letter",
             call=call,
-            letter=letter_id,
+            letter=letter.message_id,
             note="discarded",
             keep_s=_KEEP_S,
         )
