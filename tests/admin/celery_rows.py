@@ -24,5 +24,22 @@ def add_calls(shelf: Shelf, state, count=1, *, task="shop.mail", queue="default"
     )
 
 
+def add_worker(shelf: Shelf, name, *queues, left_s=86_400):
+    for queue in queues:
+        shelf.sql(
+            "insert into {s}.celery_workers (queue, name, live_until, busy_until) values (:queue, :name, {in:left_s}, {now})",
+            queue=queue,
+            name=name,
+            left_s=left_s,
+        )
+
+
+def add_consumer(shelf: Shelf, service="inventory"):
+    """Records the consumer of Celery's dead letters as a worker does."""
+    shelf.sql(
+        "update {s}.consumers set topics = '[]', start_at = 'earliest' where id = :id", id=shelf.consumer(f"{service}.celery")
+    )
+
+
 def _each(prefix, names):
     return "".join(prefix + name for name in names)

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Literal
 
 from bothends.admin import symptoms
+from bothends.admin.celery_numbers import own_lag
 from bothends.admin.hooks import StatusHooks
 from bothends.admin.status_types import AppStatus, ConsumerNumbers, ConsumerStatus, OutboxNumbers
 from bothends.core import consequences
@@ -83,6 +84,8 @@ def of_outbox(name: str, status: OutboxNumbers) -> list[HealthProblem]:
                 where=name,
             )
         )
+    elif unchecked := _unchecked_celery_calls(name, status):
+        results += unchecked
     elif oldest > WAITING_S:
         results.append(
             HealthProblem(
@@ -120,6 +123,15 @@ def of_outbox(name: str, status: OutboxNumbers) -> list[HealthProblem]:
         )
     results += _of_topics(name, status)
     return _with_troubles(name, status, results)
+
+
+def _unchecked_celery_calls(name: str, status: OutboxNumbers) -> list[HealthProblem]:
+    """Finds Celery calls whose loss nobody would notice, since only relays check them."""
+    celery = status["celery"]
+    if status["relays"] or celery is None or not (calls := celery["waiting"] + celery["running"]):
+        return []
+    what = f"{amount(calls, 'Celery call has', 'Celery calls have')} not finished, and no relay is alive"
+    return [HealthProblem("no_relay", what, "start `bothends relay`, which sends calls and finds lost ones", where=name)]
 
 
 def _of_topics(name: str, status: OutboxNumbers) -> list[HealthProblem]:
@@ -284,7 +296,7 @@ def _no_worker(name: str, status: ConsumerStatus) -> list[HealthProblem]:
     retry, unless the consumer is no longer declared."""
     results = []
     abandoned = 0 if status.get("declared", True) or status["held_keys"] == status["parked_keys"] else status["parked"]
-    waiting = (status["lag"] or 0) + max(status["waiting"] + abandoned, status["due"])
+    waiting = (own_lag(status) or 0) + max(status["waiting"] + abandoned, status["due"])
     if waiting and not status["worker_alive"]:
         waits = amount(waiting, "message waits", "messages wait")
         seen_age_s = status["worker_seen_age_s"]

@@ -10,6 +10,7 @@ from contextlib import closing
 from typing import NamedTuple
 
 from bothends.admin import status
+from bothends.admin.celery_numbers import longest_delay_s, own_lag
 from bothends.admin.console import AdminSession
 from bothends.admin.health import unreachable
 from bothends.admin.hooks import StatusHooks
@@ -160,7 +161,11 @@ def _outbox_gauges(outbox: OutboxStatus) -> dict[Series, float]:
     for rank, topic in enumerate(sorted(outbox["topics"], key=lambda entry: -entry["waiting"] - entry["held"])):
         label = topic["topic"] if rank < TOPICS_MAX else OTHER
         topics["outbox_topic_pending", outbox["name"], label] += topic["waiting"] + topic["held"]
-    return {**topics, **{(metric, outbox["name"]): value for metric, value in plain.items()}}
+    values: dict[Series, float] = {**topics}
+    # The consumer has this gauge too, but is not listed if the application was loaded without its Celery setup.
+    if (celery := outbox["celery"]) and (wait_s := longest_delay_s(celery)) is not None:
+        values["consumer_wait_seconds", celery["consumer"]] = wait_s
+    return {**values, **{(metric, outbox["name"]): value for metric, value in plain.items()}}
 
 
 def _consumer_gauges(consumer: ConsumerStatus, counts: _ConsumerGaugeCounts, hooks: StatusHooks) -> dict[Series, float]:
@@ -192,9 +197,10 @@ def _consumer_gauges(consumer: ConsumerStatus, counts: _ConsumerGaugeCounts, hoo
     else:
         plain["broker_up"] = consumer["lag"] is not None or "uncounted" in consumer
         if consumer["lag"] is not None:
-            plain |= _work(consumer, counts, consumer["lag"], consumer["lag_shares"])
+            plain |= _work(consumer, counts, own_lag(consumer) or 0, consumer["lag_shares"])
             plain["consumer_lag"] = consumer["lag"]
-            plain["consumer_drain_seconds"] = math.inf if consumer["drain_s"] is None else consumer["drain_s"]
+            if consumer["drain_s"] is not None or "celery_workers" not in consumer:
+                plain["consumer_drain_seconds"] = math.inf if consumer["drain_s"] is None else consumer["drain_s"]
     values: dict[Series, float] = {(metric, name): value for metric, value in plain.items()}
     for series, value in hooks.gauges(consumer).items():
         values[series] = values.get(series, 0) + value

@@ -46,6 +46,7 @@ def outbox_status(admin: AdminSteps) -> Steps[OutboxNumbers]:
     ages = [topic["oldest_age_s"] for topic in topics if topic["oldest_age_s"] is not None]
     return {
         **counts,
+        "celery": None,  # ``celery_numbers.add_to_outbox`` needs the application
         "oldest_age_s": rounded(max(ages, default=None)),
         "in_per_s": rounded(rate_in),
         "out_per_s": rounded(rate_out),

@@ -73,7 +73,9 @@ SECTIONS: dict[str, tuple[ProblemKind, ...]] = {
         ),
     ),
     "Publishing": (
-        ProblemKind("no_relay", "Events are waiting in the outbox, and no relay is running."),
+        ProblemKind(
+            "no_relay", "Events are waiting in the outbox, or Celery calls have not finished, and no relay is running."
+        ),
         ProblemKind("outbox_late", "The oldest event has waited in the outbox for more than 60 seconds.", critical=False),
         ProblemKind(
             "relay_trouble",
@@ -377,7 +379,8 @@ SECTIONS: dict[str, tuple[ProblemKind, ...]] = {
             "late",
             "A due message [has waited too long](#failing-and-late): for three quarters of the time until its deadline, or for "
             "longer than the consumer's `alert_late_s` while the backlog is not shrinking. The warning says where the message "
-            "waits. Without a deadline it needs repeated readings, so only the dashboard and the alerts show it.",
+            "waits. Without a deadline it needs repeated readings, so only the dashboard and the alerts show it. A "
+            "[Celery call](#late-celery-calls) is late after `alert_drain_s`, which one reading shows.",
             level="warning",
         ),
         ProblemKind(

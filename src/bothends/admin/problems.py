@@ -121,8 +121,16 @@ class ProblemWatch:
         is_at_once = kind.alert == "at_once" or problem.after_s is not None
         return 0.0 if is_at_once else self.settings(problem.where).alert_after_s
 
-    def _detect(self, numbers: AppStatus) -> Iterator[tuple[HealthProblem, ProblemKind]]:
+    def of_one_reading(self, numbers: AppStatus) -> list[HealthProblem]:
+        """Returns the findings, and the warnings about late Celery calls, whether or not they are muted."""
         problems = health.findings(numbers, self._hooks)
+        for outbox in numbers["outboxes"]:
+            if "error" not in outbox and (celery := outbox["celery"]):
+                problems += symptoms.late_celery_calls(celery, self.settings(celery["consumer"]))
+        return problems
+
+    def _detect(self, numbers: AppStatus) -> Iterator[tuple[HealthProblem, ProblemKind]]:
+        problems = self.of_one_reading(numbers)
         for outbox in numbers["outboxes"]:
             if "error" not in outbox:
                 where = f"outbox {outbox['name']}"

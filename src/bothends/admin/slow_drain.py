@@ -22,6 +22,8 @@ def of_outbox(outbox: OutboxStatus, settings: Settings) -> list[HealthProblem]:
 
 
 def of_consumer(consumer: ConsumerStatus, settings: Settings, history: StatusHistory) -> list[HealthProblem]:
+    if "celery_workers" in consumer:
+        return []  # The rate of Celery's workers is unknown. ``late`` reports every call that waits for too long.
     if consumer["paused"] or not consumer["worker_alive"] or not (count := backlog(consumer)):
         return []
     place, fix = describe_wait(consumer, consumer["waits"][0]) if consumer["waits"] else ("", advice_for_slow(consumer))

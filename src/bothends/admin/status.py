@@ -7,7 +7,7 @@ letters are exact.
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from bothends.admin import ignored_types, lag, mutes, running, symptoms, troubles, waits, warnings
+from bothends.admin import celery_numbers, ignored_types, lag, mutes, running, symptoms, troubles, waits, warnings
 from bothends.admin.console import AdminDatabase, AdminSession, WrongTables
 from bothends.admin.consumer_numbers import consumer_status, loops, never_started
 from bothends.admin.health import unreachable
@@ -31,10 +31,12 @@ from bothends.core import consequences
 from bothends.errors import BothendsError, ConfigError, PublishError
 from bothends.service import Consumer, Service
 from bothends.stores import receipts
-from bothends.stores.consumers import one_of_each_name
+from bothends.stores.consumers import by_name, one_of_each_name, recorded
+from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_counts
 from bothends.stores.operations.consumer_rows import FutureWorkCountKey, find_owed
 from bothends.stores.receipts import KEPT_S, BrokerWithFailoverCheck
+from bothends.stores.steps import Steps
 from bothends.stores.troubles import OUTBOX, HealthProblem, noted
 
 __all__ = ["consumer_status", "outbox_status", "read", "unread"]
@@ -95,7 +97,9 @@ class _AppStatusBuilder:
             outbox = None if database in self._outbox_databases else self._read_outbox(service, database)
             consumers = _consumers_of(self._console, service, database, self._hooks)
             self._add_ignored_types(service, database, consumers)
-            self._loops += database.ask(loops(database.store.admin, service.name))
+            with_celery = {one["consumer"] for one in consumers if not one["topics"] and "job" not in one}
+            found_loops = database.ask(loops(database.store.admin, service.name))
+            self._loops += [loop for loop in found_loops if loop["consumer"] not in with_celery]
             self._add_warnings(service, database, with_outbox=outbox is not None)
         except BothendsError as error:
             self._outboxes.append({"name": service.name, "error": str(error), "wrong_tables": isinstance(error, WrongTables)})
@@ -114,6 +118,7 @@ class _AppStatusBuilder:
 
     def finish(self) -> AppStatus:
         console = self._console
+        celery_numbers.add_to_consumers(self._outboxes, self._consumers)
         placed = [(consumer, self._consumer_databases[consumer["consumer"]]) for consumer in self._consumers]
         for where, what in self._hooks.add_troubles(console, placed, self._outbox_databases).items():
             self._unknown.append(unreachable(where, what))
@@ -159,6 +164,7 @@ class _AppStatusBuilder:
         """Reads the status of a service's outbox. Also collects the pending work and the messages of undeclared consumers in
         its database."""
         outbox = database.ask(outbox_status(database.store.admin))
+        celery_numbers.add_to_outbox(self._console, service, database, outbox)
         outbox["troubles"] += map(troubles.as_json, _find_failover_losses(self._console, service, database, self._unknown))
         self._owed[database] = database.ask(find_owed(database.store.admin, whole=False))
         namesakes, strangers = _find_left_behind(self._console, database, self._chosen)
@@ -233,7 +239,7 @@ def _consumers_of(console: AdminSession, service: Service, database: AdminDataba
     started = database.ask(consumer_status(admin, [row.id for row, _ in owned]))
     entries = [(numbers, by_group.get(numbers["group"])) for numbers in started]
     entries += [
-        (never_started(console.app.full_name(unstarted), unstarted, database.ask(noted(admin))), unstarted)
+        (database.ask(_unstarted(admin, console.app.full_name(unstarted), unstarted)), unstarted)
         for unstarted in console.app.declared(service.name)
         if unstarted not in by_group.values()
     ]
@@ -244,6 +250,15 @@ def _consumers_of(console: AdminSession, service: Service, database: AdminDataba
     running.add_to_status(console, database, dict(owned), consumers)
     hooks.add_service_numbers(console, database, consumers)
     return consumers
+
+
+def _unstarted(admin: AdminSteps, name: str, declared: Consumer) -> Steps[ConsumerNumbers]:
+    """Returns the figures of a consumer that no worker has run. Celery's workers may have stored dead letters for it."""
+    if celery_numbers.is_for_celery(declared) and (row := by_name((yield from recorded(admin.table)), name)):
+        for numbers in (yield from consumer_status(admin, [row.id])):
+            numbers["worker_alive"], numbers["worker_seen_age_s"] = False, None
+            return numbers
+    return never_started(name, declared, (yield from noted(admin)))
 
 
 def _with_declaration(

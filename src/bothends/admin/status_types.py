@@ -61,6 +61,46 @@ class DebeziumStatus(TypedDict):
     capped: NotRequired[list[str]]
 
 
+class CeleryCallCounts(TypedDict):
+    """`waiting` counts the calls that are due and have not started. `unsent` is how many of these Celery's broker has not
+    accepted yet. `scheduled` calls are due later, and `failed` calls have an open dead letter. `oldest_wait_s` is 0 if nothing
+    waits, and null if it is unknown."""
+
+    waiting: int
+    unsent: int
+    scheduled: int
+    running: int
+    failed: int
+    oldest_wait_s: float | None
+    capped: list[str]
+
+
+class CeleryTaskStatus(CeleryCallCounts):
+    """The calls of one task in one queue. `queue` is empty if only the broker knows it. `waits_in` is the place of the call
+    that has waited longest. `lapsed_s` is null unless a worker has stopped renewing a call's lease. `workers` counts the
+    queue's live workers, and is null if that is unknown."""
+
+    task: str
+    queue: str
+    waits_in: Literal["outbox", "queue", "worker"] | None
+    lapsed_s: float | None
+    workers: int | None
+
+
+class CeleryWorkerStatus(TypedDict):
+    name: str
+    queues: list[str]
+
+
+class CeleryStatus(CeleryCallCounts):
+    """The Celery calls of one database, and the live Celery workers. `consumer` has the calls' dead letters. `tasks` begins
+    with the longest waits, and has up to 1,000 entries."""
+
+    consumer: str
+    tasks: list[CeleryTaskStatus]
+    workers: list[CeleryWorkerStatus]
+
+
 class OutboxCounts(TypedDict):
     waiting: int
     held: int
@@ -85,11 +125,13 @@ class OutboxNumbers(OutboxCounts):
     troubles: list[TroubleStatus]
     slots: list[ReplicationSlotStatus]
     slots_lost: list[LostWalSlotStatus]
+    celery: CeleryStatus | None
 
 
 @final
 class OutboxStatus(OutboxNumbers):
-    """An outbox, with the name of the first service that uses it. `capped` names the counts that have stopped at a limit."""
+    """An outbox, with the name of the first service that uses it. `capped` names the counts that have stopped at a limit.
+    `celery` is null unless Celery is used."""
 
     name: str
     database: str
@@ -314,10 +356,15 @@ class OptionalFields(TypedDict, total=False):
     job: JobStatus
     lag_shares: int
     uncounted: bool
+    celery_workers: int
 
 
 class ConsumerStatus(ConsumerNumbers, OptionalFields):
-    """A consumer or job. `lag_shares` workers can share its lag. It is `uncounted` if its broker does not count messages."""
+    """A consumer or job. `lag_shares` workers can share its lag. It is `uncounted` if its broker does not count messages.
+
+    Only the consumer of Celery's dead letters has `celery_workers`, the number of live Celery workers. Its `lag` counts the
+    calls that Celery's broker has accepted and that have not started.
+    """
 
     declared: bool
     verified: list[VerifiedSource]

@@ -4,12 +4,14 @@ late. The other findings explain causes."""
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 
+from bothends.admin.celery_numbers import delay_s
 from bothends.admin.forecasting import StatusHistory, backlog
-from bothends.admin.status_types import ConsumerNumbers, ConsumerStatus, FailingType, Wait
+from bothends.admin.status_types import CeleryStatus, CeleryTaskStatus, ConsumerNumbers, ConsumerStatus, FailingType, Wait
 from bothends.admin.waits import share_of_deadline
 from bothends.base.config.settings import Settings
 from bothends.core.command_texts import argument
 from bothends.core.display import amount, at_least, capped_names, rounded
+from bothends.core.message_names import NAME_MAX
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import symptom_rows
@@ -22,6 +24,7 @@ MANY, MANY_S, ONE_S = 10, 60.0, 900.0
 DEADLINE_SHARE = 0.75
 """A message with a deadline is late once it has waited for this share of its time."""
 _LISTED_MAX = 10
+_OTHERS_NAMED = 2
 _ERROR_MAX = 200
 _TREND_S = (20.0, 450.0)
 """The shortest and the longest period in which a backlog must fall."""
@@ -97,7 +100,7 @@ def late(consumer: ConsumerStatus, settings: Settings, history: StatusHistory) -
     A backlog that falls is a bulk of work, and may be old. That does not excuse messages with a deadline, since a backlog also
     falls when they expire. A consumer that is paused or has no worker has a finding of its own.
     """
-    if consumer["paused"] or not consumer["worker_alive"] or not consumer["waits"]:
+    if consumer["paused"] or not consumer["worker_alive"] or not consumer["waits"] or "celery_workers" in consumer:
         return []
     urgent, longest = max(consumer["waits"], key=share_of_deadline), consumer["waits"][0]
     if share_of_deadline(urgent) >= DEADLINE_SHARE:
@@ -109,6 +112,44 @@ def late(consumer: ConsumerStatus, settings: Settings, history: StatusHistory) -
         return []
     place, fix = describe_wait(consumer, wait)
     return [HealthProblem("late", f"a message has waited {_minutes(wait['age_s'])} {place}, and {why}", fix, wait["age_s"])]
+
+
+def late_celery_calls(celery: CeleryStatus, settings: Settings) -> list[HealthProblem]:
+    """Returns the problem that Celery calls have not started, or that their worker has gone and no relay has dealt with them.
+
+    A backlog that falls is no excuse here, because Celery's broker may have lost one call while it delivers all others.
+    """
+    if not (tasks := [task for task in celery["tasks"] if delay_s(task) > settings.alert_drain_s]):
+        return []
+    worst, *others = tasks
+    what, fix = _describe_late_call(worst)
+    what = f"a call of {_task_and_queue(worst)} {what}"
+    if others:
+        more = f" and {len(others) - _OTHERS_NAMED} more" if others[_OTHERS_NAMED:] else ""
+        what += f"; also late: {', '.join(map(_task_and_queue, others[:_OTHERS_NAMED]))}{more}"
+    queues = tuple(dict.fromkeys(task["queue"] or task["task"] for task in tasks))
+    return [HealthProblem("late", what, fix, delay_s(worst), where=celery["consumer"], parts=queues)]
+
+
+def _task_and_queue(task: CeleryTaskStatus) -> str:
+    return task["task"][:NAME_MAX] + (f" (queue {task['queue'][:NAME_MAX]})" if task["queue"] else "")
+
+
+def _describe_late_call(task: CeleryTaskStatus) -> tuple[str, str]:
+    time = _minutes(delay_s(task))
+    if delay_s(task) == task["lapsed_s"]:
+        fix = "check that `bothends relay` runs with the Celery application, and read its log output"
+        return f"lost its worker {time} ago, and no relay has sent it again or made it a dead letter", fix
+    if task["waits_in"] == "outbox":
+        return f"has waited {time} to be sent", "check that a relay is running, and that it can reach Celery's broker"
+    if task["waits_in"] == "worker":
+        fix = "check whether that worker is busy with long tasks, or whether the task's rate_limit is too low"
+        return f"has waited {time} to start, and a Celery worker has reserved it", fix
+    if task["workers"] == 0:
+        fix = "start a Celery worker for that queue, or correct the task's route"
+        return f"has waited {time} to start, and no live worker with bothends reads its queue", fix
+    lost = "if the broker has lost the call, it becomes a dead letter once the queue is empty"
+    return f"has waited {time} to start", f"start more Celery workers, or find out why the tasks are slow; {lost}"
 
 
 def _stays(consumer: ConsumerStatus, wait: Wait, history: StatusHistory) -> bool:

@@ -6,7 +6,7 @@ import typer
 
 from bothends.admin import mutes
 from bothends.admin.console import AdminSession, actor, console
-from bothends.admin.health import findings
+from bothends.admin.problems import ProblemWatch
 from bothends.admin.status import read
 from bothends.cli.options import AppOption, By, Json, Reason, Yes
 from bothends.cli.output import as_json, ask, note, say
@@ -64,7 +64,9 @@ def unmute(
 
 def _target(app_console: AdminSession, kind: str, where: str) -> mutes.MuteTarget:
     numbers = read(app_console, None, status_hooks())
-    target = mutes.target(app_console, numbers, findings(numbers, status_hooks()), kind, where)
+    target = mutes.target(
+        app_console, numbers, ProblemWatch(app_console.app, status_hooks()).of_one_reading(numbers), kind, where
+    )
     if target.away:
         note(target.describe_away())
     return target

@@ -17,6 +17,7 @@ from bothends.admin.status_types import AppStatus, ConsumerStatus, JobStatus, Ou
 from bothends.admin.symptoms import failing
 from bothends.admin.troubles import as_finding
 from bothends.base.config.resolving import app_name, shown, unknown_variables
+from bothends.cli.celery_status import print_celery
 from bothends.cli.dead import ConsumerOption, Limit
 from bothends.cli.limits import describe_wait
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
@@ -43,6 +44,8 @@ def status(app: AppArgument = None, app_option: AppOption = None, service: Servi
 
     Consumers for which `bothends health` reports a problem come first. Those with messages that wait for a limit or an outage
     follow, with the number of those messages in the `drained` column.
+
+    With Celery, the output also shows the waiting, running and failed calls by task and queue, and the live Celery workers.
     """
     with console(app or app_option) as app_console:
         numbers = read(app_console, service, status_hooks())
@@ -61,6 +64,9 @@ def status(app: AppArgument = None, app_option: AppOption = None, service: Servi
     _print_consumers(numbers, found.findings + delays, app or app_option)
     for consumer in numbers["consumers"]:
         _print_details(consumer)
+    for outbox in numbers["outboxes"]:
+        if "error" not in outbox and (celery := outbox["celery"]):
+            print_celery(celery)
     _print_ignored_types(numbers["consumers"])
     print_long_runs(numbers["consumers"], app or app_option)
     _print_verified(numbers["consumers"], keeps=keeps)
@@ -277,6 +283,8 @@ def _consumer_drained(consumer: ConsumerStatus) -> str:
         return f"no: {consumer['waiting']} waiting"
     if consumer["lag"] is None:
         return "not known"
+    if consumer["lag"] and "celery_workers" in consumer:
+        return f"no: {consumer['lag']} waiting"
     return _drained(consumer["drain_s"], consumer["parked"] or consumer["held_keys"])
 
 

@@ -55,7 +55,9 @@ def state_of(consumer: Consumer, muted: Sequence[MuteWithProblems]) -> ConsumerS
         return ConsumerState(Urgency.DELAY, "warn", _label(delays))
     if any(mute["problems"] for mute in muted if mute["where"] == consumer["consumer"]):
         return ConsumerState(Urgency.MUTED, "soft", "muted")
-    if not consumer["worker_alive"]:
+    if consumer.get("celery_workers") == 0:
+        return ConsumerState(Urgency.IDLE, "warn" if consumer["lag"] else "soft", "no Celery worker")
+    if not consumer["worker_alive"] and "celery_workers" not in consumer:
         return ConsumerState(Urgency.IDLE, "soft", "never started" if consumer["worker_seen_age_s"] is None else "no worker")
     if consumer["outages"]:
         return ConsumerState(Urgency.WAITING, "warn", "outage")

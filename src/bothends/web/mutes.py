@@ -4,7 +4,8 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from bothends.admin import health, mutes, status
+from bothends.admin import mutes, status
+from bothends.admin.problems import ProblemWatch
 from bothends.features.wiring import status_hooks
 from bothends.web import inputs
 from bothends.web.acts import OperatorActionResult
@@ -41,7 +42,8 @@ def unmute(visit: DashboardRequestContext, asked: MuteAct) -> OperatorActionResu
 
 def _target(visit: DashboardRequestContext, asked: MuteName) -> mutes.MuteTarget:
     numbers = status.read(visit.console, None, status_hooks())
-    return mutes.target(visit.console, numbers, health.findings(numbers, status_hooks()), asked.kind, asked.where)
+    problems = ProblemWatch(visit.console.app, status_hooks()).of_one_reading(numbers)
+    return mutes.target(visit.console, numbers, problems, asked.kind, asked.where)
 
 
 def _result(target: mutes.MuteTarget, state: str, *, changed: bool) -> OperatorActionResult:
