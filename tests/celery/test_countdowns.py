@@ -32,11 +32,11 @@ def test_a_revoked_countdown_does_not_run_on_a_worker_that_has_never_heard_of_th
     project.script("""
         for name in ("by id", "by stamp", "kept"):
             call = note.s(name)
-            call.stamp(name=name)
+            call.stamp(batch=name)
             call.apply_async(countdown=3600, task_id=name)
     """)
     project.until(lambda: project.calls() == ["sent", "waiting", "waiting", "waiting"])
-    project.script("app.control.revoke(['by id']); app.control.revoke_by_stamped_headers({'name': 'by stamp'})")
+    project.script("app.control.revoke(['by id']); app.control.revoke_by_stamped_headers({'batch': 'by stamp'})")
     project.worker()
     project.until(lambda: project.calls() == ["ended", "ended", "ended", "waiting"])
     project.script("assert {app.AsyncResult(id).state for id in ('early', 'by id', 'by stamp')} == {'REVOKED'}")

@@ -128,7 +128,9 @@ def test_calls_that_the_broker_has_lost_are_dead_letters_whose_redrive_completes
     """)
     project.until(lambda: project.calls() == ["sent"] * 5)
     with project.connect() as connection:
-        Queue(project.queue("default"), channel=connection.default_channel).delete()
+        queue = Queue(project.queue("default"), channel=connection.default_channel)
+        queue.purge()  # on Redis, kombu deletes only the queues that this connection has declared
+        queue.delete()
     take(project, "slow", 1)
     project.until(lambda: project.calls() == ["dead", "dead", "ended", "ended", "sent"])
     assert project.letters() == ["call_lost", "call_lost"]
