@@ -49,6 +49,27 @@ def test_the_story_of_an_event_follows_a_call_in_the_outbox(on_each_database: Ce
     assert (entry["state"], entry["causation_id"], entry["correlation_id"]) == ("unpublished", event_id, event_id)
 
 
+def test_a_handlers_call_is_followed_through_its_retry_to_its_dead_letter_and_erased(on_each_database: CeleryProject):
+    project = on_each_database
+    event_id = handle_order(project, "run")
+    project.worker()
+    calls = f"select id, state from {project.table('celery_calls')} order by state"
+    project.until(lambda: [state for _, state in project.sql(calls)] == ["dead", "ended"])
+    for id in (event_id, "mail-1"):
+        unfinished, history = project.manage("bothends", "trace", id).split("History:")
+        assert unfinished.count("send mail") == unfinished.count("Failed in shop.celery: dead letter 1") == 1
+        assert history.count("Ended on ") == 1
+        assert "Handled by shop.celery" not in history
+    [letter] = project.json("dead", "list", "--name", "send mail")
+    [(failed, _), (retried, _)] = project.sql(calls)
+    project.manage("bothends", "erase", "--key", letter["message_id"], "--key", retried, "--unhandled", "--yes")
+    assert sorted(project.sql(f"select id, note, message from {project.table('celery_calls')}")) == sorted(
+        [(failed, "erased", None), (retried, "erased", None)]
+    )
+    assert project.sql(f"select id from {project.table('outbox')} where type = 'celery.task'") == []
+    assert project.sql(f"select body from {project.table('dead_letters')}") == [(None,)]
+
+
 def handle_order(project, command):
     """Publishes an event, and then starts ``command``, which runs its handler. Returns the event's id."""
     project.tasks(TASKS)

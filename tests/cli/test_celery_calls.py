@@ -197,6 +197,9 @@ def test_erasing_a_dead_letter_or_its_call_erases_both(bothends, shelf, key, is_
 def test_a_call_is_erased_by_its_id_unless_celery_has_it(bothends, shelf):
     for state in ("waiting", "held", "ended", "sent", "arrived", "started"):
         add_call(shelf, state, state, note="eve@example.com")
+    add_call(shelf, "leased", "waiting")
+    shelf.sql("update {s}.celery_calls set deadline = {in:s} where id = 'leased'", s=3600)
+    bothends("erase", "--key", "leased", "--unhandled", "--yes", status=1)
     bothends("erase", "--key", "waiting", "--yes", status=1)
     for id in ("sent", "arrived", "started"):
         assert "wait until it has ended" in str(bothends.json("erase", "--key", id, "--unhandled", "--yes", status=1))

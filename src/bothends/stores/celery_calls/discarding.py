@@ -5,17 +5,15 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from bothends.core.message_names import CELERY_TASK_TYPE
+from bothends.stores.celery_calls.rows import END, ENDED_KEEP_S
 from bothends.stores.celery_calls.tracing import calls_of_letters
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.steps import Steps
 
-_KEEP_S = 86_400.0
 _ERASED = "erased"
-_END = (
-    "update {s}.celery_calls set state = 'ended', message = null, stamps = null, letter = null, note = :note, "
-    "changed_at = {now}, deadline = {in:keep_s}"
-)
+_END = f"update {{s}}.celery_calls set {END}, letter = null"
+_IS_LEASED = "state = 'waiting' and due_at <= {now} and deadline > {now}"
 
 
 class ErasableCeleryCall(NamedTuple):
@@ -37,7 +35,7 @@ def end_call_of_letter(admin: AdminSteps, letter: DeadLetter) -> Steps[None]:
             call=call,
             letter=letter.message_id,
             note="discarded",
-            keep_s=_KEEP_S,
+            keep_s=ENDED_KEEP_S,
         )
 
 
@@ -47,7 +45,7 @@ def end_calls_of_consumer(admin: AdminSteps, consumer: int) -> Steps[None]:
         f"{_END} where state = 'dead' and letter in (select message_id from {{s}}.dead_letters where consumer = :consumer)",
         consumer=consumer,
         note="discarded",
-        keep_s=_KEEP_S,
+        keep_s=ENDED_KEEP_S,
     )
 
 
@@ -63,13 +61,14 @@ def erasable_calls(admin: AdminSteps, ids: Sequence[str]) -> Steps[list[Erasable
 
 
 def erase_calls(admin: AdminSteps, ids: Sequence[str], states: Collection[str]) -> Steps[list[str]]:
-    """Ends those of these calls that are in one of ``states``, and removes their content. Returns their ids."""
+    """Ends those of these calls that are in one of ``states``, and removes their content. Returns their ids. Leaves out a call
+    that a relay is sending."""
     erased = yield from admin.change_returning(
-        f"{_END} where id {{text:ids}} and state {{text:states}}",
+        f"{_END} where id {{text:ids}} and state {{text:states}} and not ({_IS_LEASED})",
         returning="id",
         ids=admin.values(ids),
         states=admin.values(states),
         note=_ERASED,
-        keep_s=_KEEP_S,
+        keep_s=ENDED_KEEP_S,
     )
     return [id for (id,) in erased.rows]
