@@ -76,7 +76,7 @@ class CeleryBroker:
 
 
 class CallTablePublisher:
-    """A ``Publisher`` that confirms a call as soon as it is in the table of calls. So Celery's broker never delays the outbox."""
+    """A ``Publisher`` that confirms a call once it is in the table of calls, so Celery's broker never delays the outbox."""
 
     def __init__(self, app: Any, dispatcher: CallDispatcher) -> None:
         self._app = app

@@ -12,9 +12,8 @@ from celery.utils.functional import maybe_list
 from kombu import Exchange, Message, Queue, binding, compression, serialization
 from kombu.utils import json
 
-from bothends.base.events import TOPIC_MAX
+from bothends.base.celery_topics import celery_topic
 from bothends.base.ids import uuid7
-from bothends.core.message_names import CELERY_TOPICS
 from bothends.errors import InvalidEvent
 
 CALL_HEADER = "bothends_call"
@@ -25,7 +24,6 @@ _OPTIONS_OF_THE_CLIENT = ("retry", "retry_policy", "timeout", "confirm_timeout")
 _OF_DELIVERIES = ("x-death", "x-delivery-count", "x-acquired-count", "x-first-death", "x-last-death")
 """The beginnings of the headers that brokers add to a message."""
 _NAME_MAX = 500
-_NOT_IN_TOPICS = re.compile(r"[^A-Za-z0-9._-]")
 
 
 class StoredKombuMessage(msgspec.Struct, array_like=True):
@@ -49,7 +47,7 @@ class StoredCeleryCall(msgspec.Struct, array_like=True):
     @property
     def topic(self) -> str:
         """The topic under which ``status`` counts the call. No broker has it."""
-        return _NOT_IN_TOPICS.sub("_", f"{CELERY_TOPICS}{self.queue}.{self.task}")[:TOPIC_MAX]
+        return celery_topic(self.queue, self.task)
 
 
 encode_call = msgspec.msgpack.Encoder().encode

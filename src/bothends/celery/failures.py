@@ -84,8 +84,8 @@ _REASONS = {
 
 def call_lost(call: CallRow) -> CallLost:
     return CallLost(
-        f"the call is no longer in the queue {call.queue}, and no worker has reported it; the broker may have lost it, the queue "
-        "may have been purged, or it may have run on a worker that was killed, lacks bothends, or cannot reach the database"
+        f"the call is no longer in the queue {call.queue}, and no worker has reported it; the broker may have lost it, the "
+        "queue may have been purged, or it may have run on a worker that was killed, lacks bothends, or cannot reach the database"
     )
 
 
@@ -94,8 +94,8 @@ def worker_gone(call: CallRow) -> WorkerGone:
         return started_too_often()
     progress = "had started" if call.state == "started" else "had not started"
     return WorkerGone(
-        f"the task {progress} when the worker {call.worker} stopped reporting on it; it may have run, since that worker may only "
-        "have lost the database, so check its effects before you redrive it"
+        f"the task {progress} when the worker {call.worker} stopped reporting on it; it may have run, since that worker may "
+        "only have lost the database, so check its effects before you redrive it"
     )
 
 

@@ -125,7 +125,7 @@ class LossCheck:
             yield from self._repeat(partial(self._judge_missing, queue, now_s - intervals.LEASE_S, length), _CALLS_MAX)
 
     def _judge_missing(self, queue: QueueWithCalls, before_s: float, but_last: int) -> Steps[int]:
-        """A missing call is never sent again by itself: someone may have purged the queue, or another worker may have run it."""
+        """A missing call is never sent again by itself: its queue may have been purged, or another worker may have run it."""
         store, inbox = self._database.store, self._database.inbox
         calls = yield from checking.lock_missing(store, queue.name, before_s, _CALLS_MAX, but_last=but_last)
         if not queue.is_read:

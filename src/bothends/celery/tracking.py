@@ -150,7 +150,7 @@ class CallTracker:
         )
 
     def write(self, write: Write, give_up: Callable[[object], None] = lambda _: None) -> None:
-        """Runs a transaction now, or else as soon as the database allows it. Calls ``give_up`` with the cause if it is dropped."""
+        """Runs a transaction now, or as soon as the database allows. Calls ``give_up`` with the cause if it is dropped."""
         try:
             self.database.transact(write)
         except Exception as error:

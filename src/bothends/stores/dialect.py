@@ -136,6 +136,11 @@ class SqlBuilder(ABC):
         ``returning`` of each row that it has matched, in any order: as the row is now, or as it was before it was deleted."""
         return (yield Sql(_written_with_clauses(self, change, None, "", returning), params))
 
+    def with_inserted(self, name: str, insert: str) -> str:
+        """Returns a WITH clause that executes ``insert`` as ``insert_new`` does. Its table ``name`` has a row for each new row.
+        Needs ``Dialect.inserts_in_with``."""
+        return f"with {name} as ({_written_with_clauses(self, insert, '', '', '1')})"
+
     def on_conflict(self, unique: str = "", update: str = "") -> str:
         """Returns the clause with which an INSERT does what ``upsert`` does, or without ``update`` what ``insert_new`` does.
         It is for an INSERT that is sent together with other SQL."""

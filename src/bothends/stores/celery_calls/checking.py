@@ -131,7 +131,8 @@ def end_closed(store: Store, inbox: CallInbox, most: int) -> Steps[int]:
 def delete_ended(store: Store, most: int) -> Steps[int]:
     """Deletes ended calls that have been kept for long enough, and returns their number."""
     due = yield store.admin.sql(
-        f"select id from {{s}}.celery_calls where state = 'ended' and deadline < {{now}} order by deadline limit {most:d} {{skip}}"
+        f"select id from {{s}}.celery_calls where state = 'ended' and deadline < {{now}} "
+        f"order by deadline limit {most:d} {{skip}}"
     )
     if due.rows:
         ids = store.admin.values(id for (id,) in due.rows)

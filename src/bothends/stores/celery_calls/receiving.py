@@ -39,11 +39,14 @@ class Admission(NamedTuple):
 
 def arrive_first(store: Store, inbox: CallInbox, arrival: Arrival, lease_s: float, keep_s: float) -> Steps[Admission | None]:
     """Does in one statement what ``arrive`` does for the usual message. Returns None if ``arrive`` must decide."""
-    result = yield store.admin.sql(
-        "with marked as (insert into {s}.inbox (consumer, source, id, hash, expires) "
-        "select id, :source, :id, :hash, {unix} + :keep_s from {s}.consumers where group_name = :group"
-        f"{store.admin.on_conflict()} returning 1) {_ARRIVE} and state not in ('dead', 'ended') and starts < {STARTS_MAX} "
-        "and exists (select 1 from marked) returning deliveries",
+    marked = store.admin.with_inserted(
+        "marked",
+        "insert into {s}.inbox (consumer, source, id, hash, expires) "
+        "select id, :source, :id, :hash, {unix} + :keep_s from {s}.consumers where group_name = :group",
+    )
+    result = yield from store.admin.change_returning(
+        f"{marked} {_ARRIVE} and state not in ('dead', 'ended') and starts < {STARTS_MAX} and exists (select 1 from marked)",
+        returning="deliveries",
         **store.markers.parameters(inbox.key(arrival.id)),
         hash=arrival.publish_id,
         worker=arrival.worker,

@@ -118,7 +118,8 @@ def lease(store: Store, state: str, most: int, lease_s: float) -> Steps[list[Cal
 def hold_due(store: Store, note: str, most: int) -> Steps[int]:
     """Marks due calls as held while the broker is down, and returns their number. They stay due for other relays."""
     result = yield from store.admin.change_returning(
-        f"update {{s}}.celery_calls set state = 'held', note = :note, changed_at = {{now}} where id in ({_due('waiting', most)})",
+        f"update {{s}}.celery_calls set state = 'held', note = :note, changed_at = {{now}} "
+        f"where id in ({_due('waiting', most)})",
         returning="1",
         note=note,
     )
