@@ -85,7 +85,7 @@ _REASONS = {
 def call_lost(call: CallRow) -> CallLost:
     return CallLost(
         f"the call is no longer in the queue {call.queue}, and no worker has reported it; the broker may have lost it, the "
-        "queue may have been purged, or it may have run on a worker that was killed, lacks bothends, or cannot reach the database"
+        "queue may have been purged, or it may have run on a worker that was killed, lacks bothends, or lost the database"
     )
 
 
