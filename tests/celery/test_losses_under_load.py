@@ -165,6 +165,8 @@ def test_each_committed_call_runs_or_is_a_dead_letter(project):
     assert after.keys() == wanted
     repeated = Counter(name.split()[1] for name, count in after.items() if count > 1)
     assert "once" not in repeated
+    redriven = Counter(name for name, _ in letters.values())
+    assert [name for name, count in after.items() if name.split()[1] == "plain" and count > 1 + redriven[name]] == []
     callers = (project.folder / "killed callers").stat().st_size
     print(f"{callers} callers, {kills(project)} relays and {PHASES} workers were killed; {len(wanted)} calls were committed")
     print(f"{len(before)} had run before the redrive; dead letters: {dict(reasons)}; run again: {dict(repeated)}")
