@@ -137,9 +137,10 @@ class CallDispatcher:
         database = self._database
         if sent := [id for id, rejection in outcomes.items() if rejection is None]:
             database.transact(partial(sending.mark_sent, database.store, sent), is_one_statement=True)
+        is_refused = any(rejection and rejection.is_refusal for rejection in outcomes.values())
+        if is_refused or (self._channel is not None and self._channel.has_met_error):
+            self._disconnect()  # the next connection declares its queues again
         if rejected := [call for call in batch if outcomes.get(call.id, call) is not None]:
-            if any(rejection and rejection.is_refusal for rejection in outcomes.values()):
-                self._disconnect()  # the next connection declares its queues again
             database.transact(partial(self._store_rejections, rejected, outcomes))
         return bool(sent)
 

@@ -1,6 +1,7 @@
 """Publishes calls to the Celery application's broker, with its own kombu settings, and reads the lengths of its queues."""
 
 import struct
+import uuid
 from collections import deque
 from collections.abc import Sequence
 from typing import Any, NamedTuple
@@ -43,6 +44,8 @@ class KombuChannel:
         options = _TIMEOUTS | dict(app.conf.broker_transport_options or {}) | {"confirm_publish": False}
         self._connection = app.connection_for_write(transport_options=options)
         self._outcomes: Outcomes = {}
+        self.has_met_error = False
+        """True once Redis has answered with an error. It may have become a replica, so the connection should be replaced."""
         try:
             # A list of URLs gets one try for each. After that the relay decides when to try again.
             self._connection.ensure_connection(max_retries=len(self._connection.alt), interval_start=0, interval_step=0)
@@ -53,6 +56,8 @@ class KombuChannel:
 
     def _use(self, channel: Any) -> None:
         self._has_confirms = hasattr(channel, "confirm_select")
+        # Redis answers each command by itself, so an error such as "out of memory" belongs to one call.
+        self._command_errors: tuple[type[Exception], ...] = () if self._has_confirms else self._connection.channel_errors
         if self._has_confirms:
             channel.confirm_select()
             channel.events["basic_ack"].add(self._settle)
@@ -79,7 +84,11 @@ class KombuChannel:
             ids = [id for id in batches.popleft() if id not in outcomes]
             try:
                 for id in ids:
-                    self._send(id, calls[id])
+                    try:
+                        self._send(id, calls[id])
+                    except self._command_errors as error:
+                        self.has_met_error = True
+                        outcomes.setdefault(id, Rejection(describe_error(error), False))
                 while self._unconfirmed:
                     self._connection.drain_events(timeout=_ANSWER_S)
             except ChannelError as error:
@@ -101,16 +110,20 @@ class KombuChannel:
                 try:
                     if entity.name not in failed:
                         self._producer.maybe_declare(entity)
-                except (ChannelError, *ENCODING_ERRORS) as error:
+                except (ChannelError, *self._command_errors, *ENCODING_ERRORS) as error:
                     text = f"{entity.name} cannot be declared: {describe_error(error)}"
-                    failed[entity.name] = Rejection(text, not isinstance(error, ChannelError))
+                    failed[entity.name] = Rejection(text, isinstance(error, ENCODING_ERRORS))
                     if self._has_confirms:
                         self._replace_channel()
+                    else:
+                        self.has_met_error = True
                 if entity.name in failed:
                     self._outcomes[id] = failed[entity.name]
 
     def _send(self, id: str, publishes: Publishes) -> None:
         message, *events = publishes
+        # The broker may have an earlier, unconfirmed copy. With the same header, a worker would take this one for its redelivery.
+        message["headers"] = message["headers"] | {PUBLISH_HEADER: uuid.uuid4().hex}
         if not self._has_confirms and not self._is_routed(message):
             self._outcomes[id] = _UNROUTABLE
             return
