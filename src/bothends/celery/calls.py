@@ -118,8 +118,14 @@ def as_message(call: StoredCeleryCall, accept: Any) -> Any:
         **{name: fields[name] for name in ("content_type", "content_encoding", "headers")},
         delivery_info={name: fields.get(name) or "" for name in ("exchange", "routing_key")},
         properties={name: fields.get(name) for name in ("correlation_id", "reply_to", "priority")},
-        accept=serialization.prepare_accept_content(accept),
+        accept=accepted_content_types(accept),
     )
+
+
+def accepted_content_types(accept: Iterable[str] | None) -> set[str] | None:
+    """Converts Celery's ``accept_content``. Unlike kombu, it tolerates a serializer that this process has not registered: only
+    Celery's workers import the modules of the tasks."""
+    return None if accept is None else {serialization.registry.name_to_type.get(name, name) for name in accept}
 
 
 def record_received(app: Any, message: Any, id: str, task: str) -> StoredCeleryCall:

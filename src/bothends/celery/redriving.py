@@ -7,7 +7,7 @@ from kombu import serialization
 from kombu.utils import json
 
 from bothends.base.events import event
-from bothends.celery.calls import StoredCeleryCall, StoredKombuMessage, as_message, decode_call, encode_call
+from bothends.celery.calls import StoredCeleryCall, StoredKombuMessage, accepted_content_types, as_message, decode_call, encode_call
 from bothends.celery.database import NAME, CeleryDatabase
 from bothends.celery.failures import LETTER_CALL_HEADER, LETTER_HASH_HEADER
 from bothends.celery.transactions import use_transaction
@@ -67,7 +67,7 @@ def _redrive_row(app: Any, database: CeleryDatabase, letter: Any, body: bytes) -
 
 
 def _decode(app: Any, content_type: str, body: bytes) -> Mapping[str, Any]:
-    accept = serialization.prepare_accept_content(app.conf.accept_content)
+    accept = accepted_content_types(app.conf.accept_content)
     call: Mapping[str, Any] = serialization.loads(body, content_type, "binary", accept=accept)
     return call
 
