@@ -122,7 +122,7 @@ class KombuChannel:
 
     def _send(self, id: str, publishes: Publishes) -> None:
         message, *events = publishes
-        # The broker may have an earlier, unconfirmed copy. With the same header, a worker would take this one for its redelivery.
+        # The broker may have an unconfirmed copy. With the same header, a worker would run this one as its redelivery.
         message["headers"] = message["headers"] | {PUBLISH_HEADER: uuid.uuid4().hex}
         if not self._has_confirms and not self._is_routed(message):
             self._outcomes[id] = _UNROUTABLE

@@ -7,7 +7,14 @@ from kombu import serialization
 from kombu.utils import json
 
 from bothends.base.events import event
-from bothends.celery.calls import StoredCeleryCall, StoredKombuMessage, accepted_content_types, as_message, decode_call, encode_call
+from bothends.celery.calls import (
+    StoredCeleryCall,
+    StoredKombuMessage,
+    accepted_content_types,
+    as_message,
+    decode_call,
+    encode_call,
+)
 from bothends.celery.database import NAME, CeleryDatabase
 from bothends.celery.failures import LETTER_CALL_HEADER, LETTER_HASH_HEADER
 from bothends.celery.transactions import use_transaction
