@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+import select
 import shlex
 import sys
 import time
@@ -64,7 +65,7 @@ _IN_TRANSACTION = (TransactionStatus.INTRANS, TransactionStatus.INERROR, Transac
 _WATCH_AFTER_S = 0.5
 """Seconds of silence after which a waiting connection begins to check whether the server's host still answers."""
 WAIT_WAKES = tuple(map(int, re.findall(r"\d+", psycopg.__version__))) >= (3, 2, 11)
-"""Whether psycopg's usual synchronous wait wakes a generator while the server is silent. Its ``wait_poll`` always does."""
+"""Whether psycopg's usual synchronous wait wakes a generator while the server is silent. ``wait_waking`` always does."""
 _ADDRESS = ("host", "hostaddr", "port")
 _NO_HOST_NAME = re.compile(r"[\d.]*|[/@].*|.*:.*")
 
@@ -185,6 +186,12 @@ def limited(
         return done.value
 
 
+def wait_waking(sending: Generator[Any, Any, Any], socket: int) -> Any:
+    """Runs a psycopg I/O generator, and wakes it ten times a second while the server is silent."""
+    wait = waiting.wait_poll if hasattr(select, "poll") else waiting.wait_selector  # eventlet removes ``poll``
+    return wait(sending, socket, 0.1)
+
+
 @cache
 def _watched(factory: type[Any]) -> type[Any]:
     """Returns a subclass of a psycopg connection class whose waits are ``limited``. A guard does that by itself."""
@@ -195,7 +202,7 @@ def _watched(factory: type[Any]) -> type[Any]:
     def wait(self: Any, gen: Any, *arguments: Any, **options: Any) -> Any:
         if WAIT_WAKES or is_async:
             return factory.wait(self, limited(gen, self.pgconn), *arguments, **options)
-        return waiting.wait_poll(limited(gen, self.pgconn), self.pgconn.socket, 0.1)
+        return wait_waking(limited(gen, self.pgconn), self.pgconn.socket)
 
     return type(factory.__name__, (factory,), {"wait": wait})
 
@@ -351,7 +358,7 @@ class PostgresqlConnection(_PostgresqlConnectionBase):
     def set_up(self, *, ends_with_client: bool) -> None:
         socket = self.driver.pgconn.socket  # psycopg's own wait may not wake while the server is silent
         steps = self._setting_up(ends_with_client=ends_with_client)
-        drive(steps, lambda sql: waiting.wait_poll(self._in_time(sql), socket, 0.1))
+        drive(steps, lambda sql: wait_waking(self._in_time(sql), socket))
 
     def execute(self, statement: Sql, /) -> SqlResult:
         if self.pooler is not None and (calls := self._with_state(self.pooler, statement)) is not None:

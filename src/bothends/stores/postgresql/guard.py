@@ -19,7 +19,6 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
 import psycopg
-from psycopg import waiting
 from psycopg.adapt import AdaptersMap
 from psycopg.errors import InFailedSqlTransaction
 from psycopg.pq import ConnStatus, TransactionStatus
@@ -27,7 +26,7 @@ from psycopg.pq import ConnStatus, TransactionStatus
 from bothends.stores.connection import DriverTransactionState, NoAnswer, PipelineGivenUp
 from bothends.stores.faults import DatabaseErrorKind, fault_of, is_cancelled_twice
 from bothends.stores.guard import ConnectionGuardPhase, Guard, flushes
-from bothends.stores.postgresql.connection import BEGIN, COMMIT, WAIT_WAKES, limited
+from bothends.stores.postgresql.connection import BEGIN, COMMIT, WAIT_WAKES, limited, wait_waking
 from bothends.stores.postgresql.pooler import POOLER_ATTRIBUTE, BoundSqlStatement, PgBouncerSessionState
 from bothends.stores.postgresql.round_trips import SqlPipelineSender
 from bothends.stores.steps import Sql
@@ -361,7 +360,7 @@ class GuardedPsycopgConnection(_PsycopgConnectionGuard, psycopg.Connection[Any])
         try:
             if WAIT_WAKES:
                 return super().wait(limited(gen, self.pgconn, self.may_wait), *arguments, **options)
-            return waiting.wait_poll(limited(gen, self.pgconn, self.may_wait), self.pgconn.socket, 0.1)
+            return wait_waking(limited(gen, self.pgconn, self.may_wait), self.pgconn.socket)
         except psycopg.Error as error:
             self._record_error(error)
             raise
