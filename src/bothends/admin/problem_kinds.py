@@ -370,6 +370,14 @@ SECTIONS: dict[str, tuple[ProblemKind, ...]] = {
             alert="never",
         ),
         ProblemKind(
+            "task_not_protected",
+            "The class of an `InboxTask` has a `__call__` that awaits `run` or calls it several times, so the task [can take "
+            "effect twice](celery.md#base-classes). The warning names one such task, and the workers' logs name all. It ends a "
+            "day after the last such run.",
+            level="warning",
+            alert="never",
+        ),
+        ProblemKind(
             "retry_mode_ignored",
             'A consumer declares `Retry(mode="block")`, which has no effect. Remove `mode=` to end the warning.',
             level="warning",

@@ -16,7 +16,7 @@ import sys
 import time
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from datetime import timedelta
 from functools import wraps
@@ -25,12 +25,13 @@ from weakref import WeakKeyDictionary
 
 from celery.exceptions import Ignore, Retry
 from kombu import serialization
+from kombu.exceptions import KombuError
 
 from bothends.celery import outages
 from bothends.celery.argument_hash import hash_arguments
 from bothends.celery.calls import StoredCeleryCall
 from bothends.celery.database import KEEP_S, NAME
-from bothends.celery.sending import RETRIES, CeleryCallSender, sender_of
+from bothends.celery.sending import RETRIES, CeleryCallSender, sender_of, switched_on
 from bothends.celery.transactions import use_transaction
 from bothends.errors import ConfigError
 from bothends.stores.caller_transaction import NonSuppressingWrapper, check_commits
@@ -39,6 +40,8 @@ from bothends.stores.faults import DatabaseErrorKind, fault_within
 TX: ContextVar[Any] = ContextVar("bothends_celery_task_transaction", default=None)
 """The session or connection of the running attempt."""
 _ATTEMPT: ContextVar["_InboxAttempt | None"] = ContextVar("bothends_celery_attempt", default=None)
+_IS_DELIVERING = ContextVar("bothends_celery_delivering", default=False)
+"""Set from the beginning of an attempt until its ``on_commit`` callbacks have ended."""
 _HAS_RETURNED: WeakKeyDictionary[Any, bool] = WeakKeyDictionary()
 """For each request that has started an attempt in this process, whether an attempt has returned to its base class."""
 _ROUND_HEADER = "bothends_round"
@@ -55,7 +58,7 @@ def run_once(task: Any, run: Callable[[], Any], *, by_arguments: bool = False) -
         raise ConfigError(f"{task.name} uses the inbox, which needs bothends.celery.install, or BOTHENDS['CELERY']")
     if TX.get() is not None:  # this call is part of an attempt that is running already
         return run()
-    if task.request.called_directly or task.request.is_eager:
+    if task.request.called_directly or task.request.is_eager or _IS_DELIVERING.get():
         with _transaction(task, sender):
             return run()
     delivery = task.request_stack.stack[0]
@@ -66,7 +69,8 @@ def run_once(task: Any, run: Callable[[], Any], *, by_arguments: bool = False) -
             "tenant; call the task once for each run, or make InboxTask its first base class, so that all runs commit together"
         )
     arguments = f" {_noted_hash(delivery) or hash_arguments(delivery.args, delivery.kwargs)}" if by_arguments else ""
-    value = _InboxAttempt(task, sender, arguments).run(run)
+    with switched_on(_IS_DELIVERING):
+        value = _InboxAttempt(task, sender, arguments).run(run)
     _HAS_RETURNED[delivery] = True
     return value
 
@@ -263,7 +267,21 @@ def _encode_result(task: Any, value: Any) -> list[str]:
     request = task.request
     if task.ignore_result and not (request.chain or request.callbacks or request.chord):
         value = None  # nothing reads it, so it need not be serializable
-    content_type, encoding, data = serialization.dumps(value, task.app.conf.result_serializer)
+    conf = task.app.conf
+    stored = _encode(value, conf.result_serializer)
+    if request.chain or request.callbacks:
+        # After a redelivery, the next task must get the same argument, or it counts as another call. JSON changes some keys.
+        expected = hash_arguments([value], None)
+        for name in (conf.result_serializer, *conf.accept_content):
+            with suppress(KombuError):
+                encoded = _encode(value, serialization.registry.type_to_name.get(name, name))
+                if hash_arguments([_decode_result(task.app, encoded)], None) == expected:
+                    return encoded
+    return stored
+
+
+def _encode(value: Any, serializer: str) -> list[str]:
+    content_type, encoding, data = serialization.dumps(value, serializer)
     return [content_type, b64encode(data.encode(encoding) if isinstance(data, str) else data).decode()]
 
 

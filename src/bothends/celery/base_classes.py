@@ -1,7 +1,5 @@
 """Warns about each ``InboxTask`` that runs without the application's own base class, such as a tenant library's."""
 
-import time
-from functools import partial
 from typing import Any
 
 from celery import signals
@@ -9,13 +7,11 @@ from kombu.utils.imports import symbol_by_name
 
 from bothends.celery.database import CeleryDatabase
 from bothends.celery.inbox_task import InboxTask
-from bothends.stores import warnings
+from bothends.celery.stored_warnings import StoredWarning
 from bothends.stores.troubles import HealthProblem
 from bothends.telemetry import logs
 
 _NAMES_MAX = 5
-_LASTS_S = 86_400.0
-_RENEW_S = 600.0
 _log = logs.get("celery")
 
 
@@ -42,19 +38,11 @@ def warn_of_displaced_base(app: Any, database: CeleryDatabase) -> None:
         "replace base=InboxTask with the task option inbox=True, once all Celery workers have this release of bothends",
     )
     _log.warning("task_base_displaced", effect=problem.what, do=problem.fix)
-    renew_at_s = 0.0
-
-    def store() -> None:
-        nonlocal renew_at_s
-        renew_at_s = time.monotonic() + _RENEW_S
-        try:
-            database.transact(partial(warnings.note, database.store.admin, database.service.name, problem, _LASTS_S))
-        except Exception as error:  # the worker must go on without its database
-            _log.warning("warning_not_stored", kind=problem.kind, error=error, effect="health does not show it yet")
+    warning = StoredWarning(problem)
 
     def renew(request: Any, **_: Any) -> None:
-        if time.monotonic() >= renew_at_s and request.name in names:
-            store()
+        if request.name in names:
+            warning.renew(database)
 
-    store()
+    warning.renew(database)
     signals.task_received.connect(renew, weak=False)

@@ -9,6 +9,9 @@ from celery import Task
 from celery.app.autoretry import add_autoretry_behaviour
 
 from bothends.celery.attempts import TX, has_returned, run_once
+from bothends.celery.sending import sender_of
+from bothends.celery.stored_warnings import StoredWarning
+from bothends.stores.troubles import HealthProblem
 from bothends.telemetry import logs
 
 _log = logs.get("celery")
@@ -66,13 +69,16 @@ def guard_run(task: Any) -> None:
     is_async = iscoroutinefunction(task.run)
     add_autoretry_behaviour(task)  # Celery would add it later, outside the transaction that must store the retry
     run = task.run
+    effect = f"{task.name} has run outside the inbox, so a redelivery of its message repeats its writes"
+    fix = "define the task with def, and make InboxTask its first base class, ahead of the class with __call__"
+    warning = StoredWarning(HealthProblem("task_not_protected", effect, fix))
 
     @wraps(run)
     def guarded(*args: Any, **kwargs: Any) -> Any:
         if has_class and TX.get() is None and (is_async or has_returned(task)):  # release 0.4.0 ran these, so do not refuse
-            effect = "this run is outside the inbox, so a redelivery repeats its writes"
-            fix = "define the task with def, and make InboxTask its first base class, ahead of the class with __call__"
             _log.warning("task_not_protected", task=task.name, effect=effect, do=fix)
+            if (sender := sender_of(task.app)) is not None and sender.is_active():
+                warning.renew(sender.database)
             return run(*args, **kwargs)
         return run_once(task, partial(run, *args, **kwargs), by_arguments=not has_class)
 
