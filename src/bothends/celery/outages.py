@@ -30,6 +30,10 @@ _DELIVERY_COUNTS = ("x-delivery-count", "x-acquired-count")
 _log = logs.get("celery")
 
 
+class SentAgain(Ignore):  # type: ignore[misc]
+    """Ends a delivery whose message has been replaced by a copy. The call goes on with that copy."""
+
+
 def is_outage(error: Exception) -> bool:
     """Returns whether an error of the service's database can pass by itself."""
     return isinstance(error, StoreUnavailable) or (fault_of(error) is not None and not is_refusal(error))
@@ -50,7 +54,7 @@ def wait_and_return(
         return
     # In a long outage, a quorum queue would drop the message. Once the task has started, it may have changed its arguments.
     if may_return is None and not has_started and any(map(request.get, _DELIVERY_COUNTS)) and _send_copy(task):
-        raise Ignore from error
+        raise SentAgain from error
     raise Reject(describe_error(error), requeue=True) from error
 
 
@@ -90,12 +94,15 @@ def _count_return(database: CeleryDatabase, key: StandaloneInboxKey) -> Steps[bo
 
 
 def _send_copy(task: Any) -> bool:
-    """Sends the running task's message again, as a retry would, but with the same retry count. Returns whether that worked."""
+    """Sends the running task's message again, as a retry would, but with the same retry count and as the same call. Returns
+    whether that worked."""
     copy = task.signature_from_request()
     try:
         with task.app.connection_for_write(transport_options={"confirm_publish": True}) as connection:
             # The task's own ``apply_async`` may take a lock, and drop the copy as a duplicate.
-            Task.apply_async(task, copy.args, copy.kwargs, **copy.options | {"connection": connection, "outbox": False})
+            Task.apply_async(
+                task, copy.args, copy.kwargs, **copy.options | {"connection": connection, "outbox": False, "is_copy": True}
+            )
     except Exception as error:
         _log.warning("task_not_sent_again", task=task.name, error=error, effect="its message is returned to the queue instead")
         return False

@@ -6,9 +6,10 @@ from functools import wraps
 from typing import Any
 
 from billiard.einfo import ExceptionWithTraceback
-from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceeded
+from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
 
 from bothends.celery import failures
+from bothends.celery.outages import SentAgain
 from bothends.celery.tracking import CallTracker
 
 _FINISHED = "finished"
@@ -58,6 +59,12 @@ def tracked_request_class(request_class: Any, tracker: CallTracker) -> Any:
         def on_failure(self, exc_info: Any, *args: Any, **kwargs: Any) -> Any:
             error = _error_of(exc_info)
             self._is_rejecting = isinstance(error, Reject)
+            if isinstance(error, SentAgain):
+                self._is_requeued = True
+                tracker.release(self._leased, is_voluntary=True)
+            elif isinstance(error, Terminated) and not (self._already_revoked or self._already_cancelled):
+                # The revocation of another task has signalled this process. Celery is about to report this one as revoked.
+                self._note_failure(WorkerLostError(f"the task's process has ended with the signal {error}"), "")
             try:
                 return super().on_failure(exc_info, *args, **kwargs)
             finally:  # only now is it known whether Celery has given the message back to the broker
@@ -88,7 +95,8 @@ def _noting_success(on_success: Callable[..., Any]) -> Callable[..., Any]:
             # A task that raises a BaseException in a thread has an ExceptionInfo as its outcome, on which Celery fails.
             failed, value = outcome[:2] if isinstance(outcome, tuple | list) else (True, outcome)
             if not failed:
-                request._note_end(_FINISHED)
+                if outcome[2] is not None:  # a killed greenlet has no runtime; its lease lapses unless it was revoked
+                    request._note_end(_FINISHED)
             elif not isinstance(error := _error_of(value), Exception) or value is outcome:
                 request._note_failure(error, value.traceback or "")
 

@@ -58,11 +58,18 @@ class CeleryCallSender:
         return not (self.app.conf.task_always_eager or self._broker.transport_cls == "memory" or self.transactions.is_testing())
 
     def send(
-        self, plain: Callable[..., Any], producer: Any, name: str, message: Any, outbox: bool = True, **options: Any
+        self,
+        plain: Callable[..., Any],
+        producer: Any,
+        name: str,
+        message: Any,
+        outbox: bool = True,
+        is_copy: bool = False,
+        **options: Any,
     ) -> Any:
         """Takes the place of ``send_task_message``, which is ``plain``."""
         refuse_in_replayable("call Celery tasks")
-        if headers := options.get("headers"):  # a retry copies the headers of the message that is running
+        if (headers := options.get("headers")) and not is_copy:  # a retry copies the headers of the message that is running
             options["headers"] = {key: value for key, value in headers.items() if key not in (CALL_HEADER, PUBLISH_HEADER)}
         task_id = message.headers.get("id") or message.properties.get("correlation_id")
         running = self.app.current_worker_task

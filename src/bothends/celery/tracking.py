@@ -65,6 +65,8 @@ class CallTracker:
         self._writes: deque[tuple[Write, Callable[[object], None]]] = deque()
         self._lock: Any = None
         self._warn_at: dict[str, float] = {}
+        self._tick_at = 0.0
+        """When a timer of the gevent or eventlet pool last ran."""
 
     def begin(self, consumer: Any) -> None:
         """Starts the thread. It is a real one even under gevent or eventlet, since a computing task starves a greenlet."""
@@ -75,7 +77,12 @@ class CallTracker:
                 if self.is_prefork and not self.database.store.dialect.has_server:
                     # A child would misread the locks of an SQLite connection that the thread has open at the fork.
                     os.register_at_fork(before=lock.acquire, after_in_parent=lock.release, after_in_child=lock.release)
+            if consumer.pool.is_green:
+                consumer.timer.call_repeatedly(_FLUSH_S, self._tick)
             _unpatched("_thread", "start_new_thread")(self._run, (consumer,))
+
+    def _tick(self) -> None:
+        self._tick_at = time.monotonic()
 
     @property
     def is_prefork(self) -> bool:
@@ -141,13 +148,13 @@ class CallTracker:
     def release(self, call: LeasedCall | None, *, is_voluntary: bool = False) -> None:
         """Records that a message returns to the broker. A run that has asked for that does not count as a start."""
         if call is not None and self.settle(call):
-            self.write(self._releasing(call, undo_start=is_voluntary and call.is_start_counted))
+            self.write(self._releasing(call, is_voluntary=is_voluntary))
 
-    def _releasing(self, call: LeasedCall, *, undo_start: bool = False) -> Write:
-        database = self.database
-        return partial(
-            receiving.release, database.store, database.inbox, call.id, self._name, call.delivery, undo_start=undo_start
-        )
+    def _releasing(self, call: LeasedCall, *, is_voluntary: bool = False) -> Write:
+        # The start may be missing: on SQLite, the task itself can hold the write lock for as long as it runs.
+        more_starts = int(call.has_started and not is_voluntary) - int(call.is_start_counted)
+        store, inbox = self.database.store, self.database.inbox
+        return partial(receiving.release, store, inbox, call.id, self._name, call.delivery, more_starts=more_starts)
 
     def write(self, write: Write, give_up: Callable[[object], None] = lambda _: None) -> None:
         """Runs a transaction now, or as soon as the database allows. Calls ``give_up`` with the cause if it is dropped."""
@@ -181,7 +188,7 @@ class CallTracker:
                 if self._consumer is not consumer:
                     return
                 self._try(self._write_ends, self._background)
-                was_busy = was_busy or _is_busy(consumer)
+                was_busy = was_busy or _is_busy(consumer, time.monotonic() - self._tick_at)
                 if time.monotonic() >= renew_at:
                     renew_at = time.monotonic() + intervals.LEASE_S / 6
                     self._try(self._renew, self._background)
@@ -221,14 +228,15 @@ class CallTracker:
             elif is_dropped or call.has_run:
                 self._forget(call)
             else:
-                ids["started" if call.has_started else "arrived"].append(call.id)
+                # After a lost connection, Celery may keep a request that it will never start, and the broker redelivers it.
+                only_own = not call.has_started and call.delivery is not None
+                ids["started" if call.has_started else "arrived", only_own].append(call.id)
         try:
-            for status, some in ids.items():
+            for (status, only_own), some in ids.items():
                 for first in range(0, len(some), _ROWS_MAX):
                     part = some[first : first + _ROWS_MAX]
-                    database.transact(
-                        partial(receiving.renew, database.store, database.inbox, part, status, self._name, intervals.LEASE_S)
-                    )
+                    given = (database.store, database.inbox, part, status, self._name, intervals.LEASE_S)
+                    database.transact(partial(receiving.renew, *given, only_own=only_own))
         finally:
             self._write_waiting(returned, database)
 
@@ -259,11 +267,13 @@ class CallTracker:
         return is_new
 
 
-def _is_busy(consumer: Any) -> bool:
+def _is_busy(consumer: Any, since_tick_s: float) -> bool:
     """Returns whether the worker may be leaving messages unread in its socket, so that their queue only looks empty."""
     pool = consumer.pool
     blocks = pool.is_green or type(pool).__module__ == "celery.concurrency.solo"
-    return state.should_stop is not None or (blocks and len(state.active_requests) >= (pool.limit or 1))
+    is_starved = pool.is_green and since_tick_s > intervals.LEASE_S / 12  # one task that computes stops all greenlets
+    limit = 1 if is_starved else pool.limit or 1
+    return state.should_stop is not None or (blocks and len(state.active_requests) >= limit)
 
 
 def _unpatched(module: str, name: str) -> Any:

@@ -45,7 +45,10 @@ class WorkerGuard:
             return
         sender.app.bothends_time_limits = (sender.time_limit, sender.soft_time_limit)  # the command line may have set them
         signals.task_postrun.connect(self._note_run, weak=False, dispatch_uid=f"bothends {id(self)}")
-        for task in sender.app.tasks.values():
+        self._guard_new_tasks(sender.app)
+
+    def _guard_new_tasks(self, app: Any) -> None:
+        for task in list(app.tasks.values()):
             if "start_strategy" not in vars(task):
                 task.start_strategy = partial(self._start_strategy, task, task.start_strategy)
                 task.Request = tracked_request_class(symbol_by_name(task.Request), self._tracker)
@@ -96,6 +99,7 @@ class WorkerGuard:
     def _start_strategy(self, task: Any, start: Callable[..., Any], app: Any, consumer: Any, **options: Any) -> Any:
         if "on_decode_error" not in vars(consumer):
             self._guard_consumer(consumer)
+            self._guard_new_tasks(app)  # a later receiver of ``worker_init``, or a bootstep, may have added some
         handle, tracker = start(app, consumer, **options), self._tracker
         uses_inbox = isinstance(task, InboxTask) or has_inbox_option(task)
         has_own_strategy = task.Strategy != Task.Strategy

@@ -63,7 +63,7 @@ def steps_of_calls(store):
         yield receiving.arrive_first(store, INBOX, arrivals[1], **times)
     yield receiving.start(store, ids[0], "worker", 0.0)
     yield receiving.renew(store, INBOX, ids[:2], "started", "worker", 0.0)
-    yield receiving.release(store, INBOX, ids[1], "worker", None, undo_start=True)
+    yield receiving.release(store, INBOX, ids[1], "worker", None, more_starts=-1)
     yield from (checking.lock_lapsed(store, state, PAGE) for state in ("arrived", "started"))
     yield checking.send_again(store, INBOX, ids[:1])
     yield checking.queues_with_calls(store, None, PAGE)

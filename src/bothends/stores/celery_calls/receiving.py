@@ -93,13 +93,17 @@ def start(store: Store, id: str, worker: str, lease_s: float) -> Steps[None]:
     )
 
 
-def renew(store: Store, inbox: CallInbox, ids: Sequence[str], state: str, worker: str, lease_s: float) -> Steps[None]:
-    """Extends the leases of calls that a worker has in ``state``, or takes them again. Runs in the caller's transaction."""
+def renew(
+    store: Store, inbox: CallInbox, ids: Sequence[str], state: str, worker: str, lease_s: float, *, only_own: bool = False
+) -> Steps[None]:
+    """Extends the leases of calls that a worker has in ``state``, or takes them again. With ``only_own``, it leaves out those
+    that have since arrived at another worker. Runs in the caller's transaction."""
+    own = " and worker = :worker" if only_own else ""
     if not ids:
         return
     renewed = yield from store.admin.change_returning(
         "update {s}.celery_calls set changed_at = case when state = :state then changed_at else {now} end, state = :state, "
-        f"worker = :worker, note = null, deadline = {{in:lease_s}} where id {{text:ids}} and {_IS_OPEN}",
+        f"worker = :worker, note = null, deadline = {{in:lease_s}} where id {{text:ids}} and {_IS_OPEN}{own}",
         returning="letter",
         ids=store.admin.values(ids),
         state=state,
@@ -109,11 +113,12 @@ def renew(store: Store, inbox: CallInbox, ids: Sequence[str], state: str, worker
     yield from rows.close_letters(store, inbox, [letter for (letter,) in renewed.rows])
 
 
-def release(store: Store, inbox: CallInbox, id: str, worker: str, delivery: int | None, *, undo_start: bool) -> Steps[None]:
-    """Gives up the lease of a message that returns to the broker, unless it has been delivered again since. Runs in the
-    caller's transaction."""
-    if undo_start:
-        yield store.admin.change("update {s}.celery_calls set starts = starts - 1 where id = :id and starts > 0", id=id)
+def release(store: Store, inbox: CallInbox, id: str, worker: str, delivery: int | None, *, more_starts: int) -> Steps[None]:
+    """Gives up the lease of a message that returns to the broker, unless it has been delivered again since. Corrects the
+    count of starts by ``more_starts``. Runs in the caller's transaction."""
+    if more_starts:
+        correct = "update {s}.celery_calls set starts = starts + :more where id = :id and starts + :more >= 0"
+        yield store.admin.change(correct, id=id, more=more_starts)
     released = yield from store.admin.change_returning(
         "update {s}.celery_calls set state = 'sent', deadline = {now}, changed_at = {now} where id = :id and worker = :worker "
         "and deliveries = coalesce(:delivery, deliveries) and state not in ('waiting', 'held', 'sent', 'dead', 'ended')",
