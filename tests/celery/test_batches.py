@@ -63,3 +63,19 @@ def test_calls_wait_for_a_full_redis_and_name_the_cause(tmp_path):
         assert all("maxmemory" in note for note in notes)
         project.until(lambda: project.calls() == ["sent"] * 20)
         assert sorted(map(first_argument, project.take("default"))) == list(range(20))
+
+
+def test_a_relay_leases_large_calls_in_small_batches(on_each_database):
+    project = on_each_database
+    project.migrate()
+    project.script("for number in range(25): note.apply_async(['x' * 850_000], countdown=3600)")
+    relay = project.relay()
+    project.until(lambda: len(project.calls()) == 25)
+    project.kill(relay)
+    project.sql(f"update {project.table('celery_calls')} set deadline = changed_at")
+    printed = project.script("""
+        from bothends.stores.celery_calls import sending
+        database = app.bothends_sender.database
+        print([len(database.transact(lambda: sending.lease(database.store, "waiting", 200, 3600))) for _ in range(4)])
+    """)
+    assert printed.splitlines()[-1] == "[10, 10, 5, 0]"

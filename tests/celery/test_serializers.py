@@ -1,4 +1,4 @@
-"""A relay does not import the tasks, so it may lack a serializer that callers and Celery's workers have."""
+"""What a relay needs from the body of a call. It does not import the tasks, so it may lack their serializer."""
 
 from tests.celery.test_losses import QUICK, redrive_all, register_worker
 from tests.celery.test_publishing import take
@@ -24,3 +24,13 @@ def test_lost_calls_are_reported_and_redriven_without_their_serializer(on_redis)
     project.worker()
     redrive_all(project)
     project.until(lambda: project.effects() == ["json", "shop"])
+
+
+def test_a_countdown_in_the_body_of_protocol_1_is_sent_at_once_but_is_not_due(on_redis):
+    project = on_redis
+    project.settings("CELERY_TASK_PROTOCOL = 1")
+    project.migrate()
+    project.script("note.apply_async(['later'], countdown=3600); note.delay('now')")
+    project.relay()
+    project.until(lambda: project.calls() == ["sent", "sent"])
+    assert project.calls("due_at > now()") == [True, False]

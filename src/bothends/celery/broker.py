@@ -10,7 +10,16 @@ import msgspec
 
 from bothends.base.config.urls import mask
 from bothends.brokers.contract import BatchReport, Outgoing, Publisher
-from bothends.celery.calls import decode_call, identity_of, publish_arguments, stamps_of, time_of_call, unix_of_header
+from bothends.celery.calls import (
+    StoredCeleryCall,
+    as_message,
+    decode_call,
+    identity_of,
+    publish_arguments,
+    stamps_of,
+    time_of_call,
+    unix_of_header,
+)
 from bothends.celery.database import NAME, CeleryDatabase, is_database_error
 from bothends.celery.dispatching import BATCH_MAX, CallDispatcher
 from bothends.celery.publishing import ENCODING_ERRORS, KombuChannel
@@ -116,7 +125,15 @@ class CallTablePublisher:
             identity_of(cause.decode(errors="replace")) if cause else None,
             time_of_call(call.id) or time.time(),
             unix_of_header(headers.get("eta")),
+            None if "task" in headers else self._eta_in_body(call),
         )
+
+    def _eta_in_body(self, call: StoredCeleryCall) -> float | None:
+        """Reads the ``eta`` of a call with Celery's protocol 1, which would otherwise be reported as late while it waits."""
+        try:
+            return unix_of_header(as_message(call, self._app.conf.accept_content).decode().get("eta"))
+        except Exception:  # a serializer can raise anything, and a worker reports a message that cannot be decoded
+            return None
 
     def poll(self, timeout_s: float) -> list[BatchReport]:
         reports, self._reports, self._pending = self._reports, [], 0

@@ -10,6 +10,8 @@ from bothends.stores.steps import Steps
 
 REVOCATION_KEEP_S = 10_800.0
 """For how long a revocation also applies to calls that are added later. Celery's workers remember one equally long."""
+_BATCH_BYTES = 8 * 1024 * 1024
+"""A batch ends with the message that exceeds this size, so that a relay can send it within its lease."""
 _REVOCATIONS_LOCK = "celery revocations"
 _UNSENT = "state not in ('sent', 'arrived', 'started', 'dead', 'ended')"
 _NEW = "id text, task_id text, task text, queue text, stamps text, caused_by text, due_s float8, first int, size int"
@@ -31,6 +33,8 @@ class NewCall(NamedTuple):
     called_s: float
     """Unix seconds, by the caller's clock."""
     eta_s: float | None
+    worker_eta_s: float | None = None
+    """The end of a countdown that does not wait in the table, but in a Celery worker."""
 
 
 def add(store: Store, calls: Sequence[NewCall], lease_s: float) -> Steps[set[str]]:
@@ -42,14 +46,15 @@ def add(store: Store, calls: Sequence[NewCall], lease_s: float) -> Steps[set[str
         given.append(
             {name: getattr(call.row, name) for name in ("id", "task_id", "task", "queue")}
             | {"stamps": stamps, "caused_by": call.caused_by, "due_s": call.called_s, "first": first, "size": size}
-            | {"eta_s": call.eta_s}
+            | {"eta_s": call.eta_s, "start_s": call.eta_s or call.worker_eta_s}
         )
         first += size
     added = yield from store.admin.insert_new(
         "insert into {s}.celery_calls (id, task_id, task, queue, state, message, stamps, caused_by, due_at, deadline, "
         "changed_at) select id, task_id, task, queue, 'waiting', substr(cast(:messages as {type:blob}), first, size), stamps, "
-        "caused_by, case when eta_s > due_s then {epoch:eta_s} when due_s < {unix} then {epoch:due_s} else {now} end, "
-        f"coalesce({{epoch:eta_s}}, {{in:lease_s}}), {{now}} from {{rows:calls {_NEW}, eta_s float8}} where true",
+        "caused_by, case when start_s > due_s then {epoch:start_s} when due_s < {unix} then {epoch:due_s} else {now} end, "
+        f"coalesce({{epoch:eta_s}}, {{in:lease_s}}), {{now}} "
+        f"from {{rows:calls {_NEW}, eta_s float8, start_s float8}} where true",
         returning="id",
         calls=json.dumps(given),
         messages=b"".join(call.row.message or b"" for call in calls),
@@ -107,8 +112,10 @@ def next_due_s(store: Store) -> Steps[dict[str, float]]:
 
 def lease(store: Store, state: str, most: int, lease_s: float) -> Steps[list[CallRow]]:
     """Leases the calls in ``state`` that have been due for longest."""
+    sized = "select id, sum(size) over (order by deadline, id) - size as earlier from due"
+    batch = f"{_with_due(state, most)} select id from ({sized}) sized where earlier < {_BATCH_BYTES}"
     result = yield from store.admin.change_returning(
-        f"update {{s}}.celery_calls set deadline = {{in:lease_s}} where id in ({_due(state, most)})",
+        f"update {{s}}.celery_calls set deadline = {{in:lease_s}} where id in ({batch})",
         returning=f"{COLUMNS}, {{unixof:due_at}}",
         lease_s=float(lease_s),
     )
@@ -119,17 +126,17 @@ def hold_due(store: Store, note: str, most: int) -> Steps[int]:
     """Marks due calls as held while the broker is down, and returns their number. They stay due for other relays."""
     result = yield from store.admin.change_returning(
         f"update {{s}}.celery_calls set state = 'held', note = :note, changed_at = {{now}} "
-        f"where id in ({_due('waiting', most)})",
+        f"where id in ({_with_due('waiting', most)} select id from due)",
         returning="1",
         note=note,
     )
     return len(result.rows)
 
 
-def _due(state: str, most: int) -> str:
+def _with_due(state: str, most: int) -> str:
     return (
-        f"with due as materialized (select id from {{s}}.celery_calls where state = '{state}' and deadline <= {{now}} "
-        f"order by deadline limit {most:d} {{skip}}) select id from due"
+        "with due as materialized (select id, deadline, coalesce(length(message), 0) as size from {s}.celery_calls "
+        f"where state = '{state}' and deadline <= {{now}} order by deadline limit {most:d} {{skip}})"
     )
 
 
