@@ -204,3 +204,33 @@ def test_outcomes_wait_for_the_database_and_its_outage_makes_no_dead_letter(on_r
     proxy.restore("server")
     project.until(lambda: project.calls() == ["ended", "dead"])
     assert (project.letters(), project.letters(state="done")) == (["handler_error"], [])
+
+
+def test_a_call_that_is_lost_behind_a_binding_of_the_broker_is_a_dead_letter(on_rabbitmq):
+    project, exchange = on_rabbitmq, on_rabbitmq.queue("slow")
+    prepare(project)
+    worker = project.worker()
+    project.until(lambda: " ready." in project.log())
+    with project.connect() as connection:
+        connection.default_channel.exchange_declare(exchange, "fanout", auto_delete=False)
+        connection.default_channel.queue_bind(project.queue("default"), exchange)
+    call = f"note.apply_async(['routed'], exchange={exchange!r}, routing_key='any')"
+    project.script(call)
+    project.until(project.effects)
+    worker.terminate()
+    worker.wait(HANG_S)
+    project.script(call)
+    take(project, "default", 1)
+    project.until(lambda: project.calls()[1:] in (["dead"], ["ended"]))
+    assert project.letters() == ["call_lost"]
+
+
+def test_a_queue_that_a_task_only_calls_does_not_count_as_read(on_redis):
+    project = on_redis
+    prepare(project)
+    project.tasks(f"@shared_task\ndef forwards(): app.send_task('theirs', queue={project.queue('slow')!r})")
+    project.worker("--pool", "threads")
+    project.script("forwards.delay()")
+    take(project, "slow", 1)
+    project.until(lambda: project.calls()[1:] in (["dead"], ["ended"]))
+    assert project.letters() == []

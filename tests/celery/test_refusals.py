@@ -33,7 +33,7 @@ def test_an_unroutable_call_is_a_dead_letter_and_holds_up_no_other(project):
     project.migrate()
     project.script(f"for key in ('mail.fr.a', 'mail.de.a'): note.apply_async([key], queue={slow!r}, routing_key=key)")
     project.relay()
-    project.until(lambda: project.calls("state, queue") == [("dead", ""), ("sent", slow)])
+    project.until(lambda: project.calls("state, queue") == [("dead", f"(exchange {slow})"), ("sent", slow)])
     assert (list(map(first_argument, project.take("slow"))), project.letters()) == (["mail.de.a"], ["call_refused"])
 
 

@@ -31,7 +31,7 @@ from bothends.celery.routes import destination_of
 from bothends.core.consuming import class_path, fingerprint_of_reason, history_with
 from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import TRACEBACK_MAX, describe_error, plain
-from bothends.core.message_names import CELERY_TASK_TYPE, cause_of_subtype, task_from
+from bothends.core.message_names import CELERY_CALL_HEADER, CELERY_TASK_TYPE, cause_of_subtype, task_from
 from bothends.core.times import rfc3339
 from bothends.stores.celery_calls import rows
 from bothends.stores.celery_calls.receiving import STARTS_MAX
@@ -43,9 +43,8 @@ from bothends.telemetry import logs
 if TYPE_CHECKING:
     from bothends.celery.tracking import CallTracker
 
-LETTER_CALL_HEADER = "bothends-call"
 LETTER_HASH_HEADER = "bothends-unedited"
-"""The headers of a dead letter that have the id of its call, and the hash of its body before any edit."""
+"""The header of a dead letter with the hash of its body before any edit."""
 _FUNCTION = re.compile(r'^  File ".*", line \d+, in (.+)$', re.MULTILINE)
 _log = logs.get("celery")
 
@@ -173,7 +172,7 @@ def _dead_letter_of(
     subject = task_from(CELERY_TASK_TYPE, row.task)
     envelope = {"specversion": "1.0", "id": id, "source": database.source, "type": CELERY_TASK_TYPE, "subject": subject}
     headers = {f"ce_{name}": value for name, value in envelope.items() if value}
-    headers |= {"content-type": content_type, LETTER_CALL_HEADER: row.id, LETTER_HASH_HEADER: content_hash(body).hex()}
+    headers |= {"content-type": content_type, CELERY_CALL_HEADER: row.id, LETTER_HASH_HEADER: content_hash(body).hex()}
     retries = call["options"].get("retries")
     attempts = (retries if isinstance(retries, int) and 0 < retries < 2**30 else 0) + 1
     trace = plain(hide(trace))[-TRACEBACK_MAX:]

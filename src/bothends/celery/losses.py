@@ -8,6 +8,7 @@ from typing import Any
 from bothends.celery import failures, intervals
 from bothends.celery.calls import decode_call
 from bothends.celery.database import CeleryDatabase
+from bothends.celery.routes import UNKNOWN_QUEUE
 from bothends.stores.celery_calls import checking, rows
 from bothends.stores.celery_calls.checking import QueueWithCalls
 from bothends.stores.celery_calls.receiving import STARTS_MAX
@@ -110,7 +111,7 @@ class LossCheck:
 
     def _check_queue(self, queue: QueueWithCalls) -> Iterator[object]:
         now_s = self._read_clock()
-        length = None if queue.is_busy else self._queue_length(queue.name) if queue.name else 0
+        length = None if queue.is_busy else self._length_of(queue)
         yield from self._repeat(
             partial(checking.end_taken, self._database.store, self._database.inbox, queue.name, _ROWS_MAX), 1
         )
@@ -123,6 +124,16 @@ class LossCheck:
             self._empty_since_s.pop(queue.name, None)
         elif length is not None and not queue.is_read:  # it cannot have more of our calls than it has messages
             yield from self._repeat(partial(self._judge_missing, queue, now_s - intervals.LEASE_S, length), _CALLS_MAX)
+
+    def _length_of(self, queue: QueueWithCalls) -> int | None:
+        """Returns the number of messages in a queue. An unknown queue is empty only if all that our workers read are."""
+        if queue.name and not queue.name.startswith(UNKNOWN_QUEUE):
+            return self._queue_length(queue.name)
+        if not queue.is_read:
+            return 0
+        names = self._database.transact(partial(checking.read_queues, self._database.store, _ROWS_MAX), is_read_only=True)
+        are_empty = (self._queue_length(name) == 0 for name in names if not name.startswith(UNKNOWN_QUEUE))
+        return 0 if len(names) < _ROWS_MAX and all(are_empty) else None
 
     def _judge_missing(self, queue: QueueWithCalls, before_s: float, but_last: int) -> Steps[int]:
         """A missing call is never sent again by itself: its queue may have been purged, or another worker may have run it."""

@@ -16,10 +16,10 @@ from bothends.celery.calls import (
     encode_call,
 )
 from bothends.celery.database import NAME, CeleryDatabase
-from bothends.celery.failures import LETTER_CALL_HEADER, LETTER_HASH_HEADER
+from bothends.celery.failures import LETTER_HASH_HEADER
 from bothends.celery.transactions import use_transaction
 from bothends.core.content_hash import content_hash
-from bothends.core.message_names import CELERY_TASK_TYPE
+from bothends.core.message_names import CELERY_CALL_HEADER, CELERY_TASK_TYPE
 from bothends.errors import Permanent
 from bothends.stores.caller_transaction import join
 from bothends.stores.celery_calls import rows
@@ -58,9 +58,9 @@ def declare_consumer(app: Any, database: CeleryDatabase) -> None:
 def _redrive_row(app: Any, database: CeleryDatabase, letter: Any, body: bytes) -> Steps[bool]:
     """Makes the call of a dead letter wait again. Returns False if the table no longer has its message."""
     headers = {
-        name: (value or b"").decode() for name, value in letter.headers if name in (LETTER_CALL_HEADER, LETTER_HASH_HEADER)
+        name: (value or b"").decode() for name, value in letter.headers if name in (CELERY_CALL_HEADER, LETTER_HASH_HEADER)
     }
-    if (row := (yield from rows.lock(database.store, headers.get(LETTER_CALL_HEADER, "")))) is None:
+    if (row := (yield from rows.lock(database.store, headers.get(CELERY_CALL_HEADER, "")))) is None:
         return False
     if row.state != "dead":  # the call has turned up since the operator's redrive
         return bool(row.letter == letter.id)

@@ -5,6 +5,9 @@ from typing import Any
 
 from kombu import Queue
 
+UNKNOWN_QUEUE = "(exchange "
+"""Begins the name that stands for the queues behind an exchange whose bindings the application does not declare. A worker
+counts as reading that name once it has received such a call."""
 _DELAY_EXCHANGE, _DELIVERY_EXCHANGE = "celery_delayed_27", "celery_delayed_delivery"
 _DELAY_PREFIX = re.compile(r"^(?:[01]\.){28}")
 
@@ -17,11 +20,12 @@ def skip_native_delay(message: dict[str, Any]) -> None:
 
 
 def destination_of(app: Any, message: dict[str, Any]) -> str:
-    """Returns the name of a queue that gets the message, or an empty string if none is known."""
+    """Returns the name of a queue that gets the message. If none is known, it returns ``(exchange NAME)``."""
     if not message.get("exchange"):
         return str(message.get("routing_key") or "")
     # A worker binds a queue that only its option --queues names to an exchange and a key of the same name.
-    automatic = message["exchange"] if message["exchange"] == message.get("routing_key") else ""
+    exchange = message["exchange"]
+    automatic = exchange if exchange == message.get("routing_key") else f"{UNKNOWN_QUEUE}{exchange})"
     return next((str(queue.name) for queue in bound_queues(app, message)), automatic)
 
 

@@ -21,6 +21,7 @@ from celery.worker import state
 from bothends.celery import intervals
 from bothends.celery.calls import CALL_HEADER, PUBLISH_HEADER, identity_of
 from bothends.celery.database import KEEP_S, CeleryDatabase
+from bothends.celery.routes import UNKNOWN_QUEUE
 from bothends.stores.celery_calls import receiving, rows
 from bothends.stores.celery_calls.receiving import Admission, Arrival
 from bothends.stores.steps import Steps
@@ -60,6 +61,8 @@ class CallTracker:
         self._background = CeleryDatabase(database.service)
         self._consumer: Any = None
         self._name = ""
+        self._queues: list[str] = []
+        self._unknown_queues: set[str] = set()
         self._leased: dict[str, LeasedCall] = {}
         self._ends: deque[tuple[str, str]] = deque()
         self._writes: deque[tuple[Write, Callable[[object], None]]] = deque()
@@ -72,6 +75,7 @@ class CallTracker:
         """Starts the thread. It is a real one even under gevent or eventlet, since a computing task starves a greenlet."""
         if self._consumer is not consumer:
             self._consumer, self._name = consumer, identity_of(consumer.hostname)
+            self._queues = [identity_of(queue.name) for queue in consumer.app.amqp.queues.consume_from.values()]
             if self._lock is None:
                 lock = self._lock = _unpatched("_thread", "allocate_lock")()
                 if self.is_prefork and not self.database.store.dialect.has_server:
@@ -104,6 +108,8 @@ class CallTracker:
                 admission = database.transact(partial(receiving.arrive, *given))
             if admission.delivery is None:
                 return admission
+            if admission.queue.startswith(UNKNOWN_QUEUE) and len(self._unknown_queues) < _ROWS_MAX:
+                self._unknown_queues.add(admission.queue)
         except Exception as error:  # whatever is wrong with the database, losing the task would be worse than a copy
             if self._is_new_warning("arrival"):
                 _log.warning("copies_not_filtered", error=error, effect="tasks run even if a relay has published them twice")
@@ -251,7 +257,9 @@ class CallTracker:
                 raise
 
     def _register(self, consumer: Any, live_s: float, is_busy: bool, database: CeleryDatabase) -> None:
-        queues = [identity_of(queue.name) for queue in list(consumer.app.amqp.queues.consume_from.values())]
+        if (reading := consumer.task_consumer) is not None:  # ``consume_from`` also grows by the queues that tasks only call
+            self._queues = [identity_of(queue.name) for queue in reading.queues]
+        queues = [*self._queues, *self._unknown_queues.copy()]
         busy_s = intervals.LEASE_S / 2 if is_busy else 0.0
         write = partial(receiving.register, database.store, self._name, queues, live_s=live_s, busy_s=busy_s)
         database.transact(write, is_one_statement=True)

@@ -58,6 +58,12 @@ def queues_with_calls(store: Store, after: str | None, most: int) -> Steps[list[
     return [QueueWithCalls(name, bool(is_read), bool(is_busy)) for name, is_read, is_busy in result.rows]
 
 
+def read_queues(store: Store, most: int) -> Steps[list[str]]:
+    """Returns the queues that workers with bothends read, or have read lately."""
+    result = yield store.admin.sql(f"select distinct queue from {{s}}.celery_workers limit {most:d}")
+    return [queue for (queue,) in result.rows]
+
+
 def end_taken(store: Store, inbox: CallInbox, queue: str, most: int) -> Steps[int]:
     """Ends those of a queue's oldest sent calls that have an inbox row, which is all that a worker of release 0.4.0 writes.
     Returns their number."""

@@ -32,6 +32,7 @@ class Admission(NamedTuple):
 
     delivery: int | None = None
     """The number of this delivery, if the worker has taken the lease. None if the call has no row, or has ended."""
+    queue: str = ""
     is_copy: bool = False
     is_exhausted: bool = False
     """True if the call has been started too often."""
@@ -46,7 +47,7 @@ def arrive_first(store: Store, inbox: CallInbox, arrival: Arrival, lease_s: floa
     )
     result = yield from store.admin.change_returning(
         f"{marked} {_ARRIVE} and state not in ('dead', 'ended') and starts < {STARTS_MAX} and exists (select 1 from marked)",
-        returning="deliveries",
+        returning="deliveries, queue",
         **store.markers.parameters(inbox.key(arrival.id)),
         hash=arrival.publish_id,
         worker=arrival.worker,
@@ -54,7 +55,7 @@ def arrive_first(store: Store, inbox: CallInbox, arrival: Arrival, lease_s: floa
         lease_s=float(lease_s),
         keep_s=keep_s,
     )
-    return Admission(result.rows[0][0]) if result.rows else None
+    return Admission(*result.rows[0]) if result.rows else None
 
 
 def arrive(store: Store, inbox: CallInbox, arrival: Arrival, lease_s: float, keep_s: float) -> Steps[Admission]:
@@ -79,7 +80,7 @@ def arrive(store: Store, inbox: CallInbox, arrival: Arrival, lease_s: float, kee
         uses_inbox=arrival.uses_inbox,
         lease_s=float(lease_s),
     )
-    return Admission(result.rows[0][0])
+    return Admission(result.rows[0][0], call.queue)
 
 
 def start(store: Store, id: str, worker: str, lease_s: float) -> Steps[None]:

@@ -3,7 +3,7 @@ create table {s}.celery_calls (
     id text primary key,                     -- the header bothends_call, which is also the id of the outbox row
     task_id text not null,
     task text not null,
-    queue text not null,                     -- empty if the application does not know where the broker routes the call
+    queue text not null,                     -- `(exchange NAME)` if the application does not know where the call is routed
     state text not null,                     -- waiting | held | sent | arrived | started | dead | ended
     message bytea,                           -- null once the call has ended
     stamps text,                             -- the stamped headers by which the call can be revoked
