@@ -64,7 +64,7 @@ def test_each_bypass_that_the_caller_did_not_ask_for_is_logged_once(on_redis):
     assert on_redis.stored() == ["stored"] * 2
 
 
-def test_a_call_in_a_test_is_logged_as_information_and_a_retry_is_stored(on_redis):
+def test_a_retry_and_a_call_in_a_test_are_logged_as_information(on_redis):
     on_redis.migrate()
     output = on_redis.script("""
         import logging
@@ -79,10 +79,12 @@ def test_a_call_in_a_test_is_logged_as_information_and_a_retry_is_stored(on_redi
         setup_test_environment()
         note.delay("test")
     """)
-    [test] = bypasses(output)
+    retry, test = bypasses(output)
+    assert retry.startswith("INFO")
+    assert "retry()" in retry
     assert test.startswith("INFO")
     assert "Django's tests" in test
-    assert (on_redis.stored(), sent_directly(on_redis)) == (["note"], ["test"])
+    assert sent_directly(on_redis) == ["retry", "test"]
 
 
 def test_without_tables_only_a_call_outside_a_transaction_goes_to_the_broker(on_each_database):

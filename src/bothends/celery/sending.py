@@ -78,8 +78,9 @@ class CeleryCallSender:
         # ``retry()`` and ``replace()`` raise after they have sent. If an ordinary task calls them inside its own ``atomic()``,
         # that exception would roll the new call back, and the task would end without a trace. So the call commits alone.
         ends_by_raising = (is_retry or _IS_REPLACING.get()) and retries is None
+        continues_direct_call = ends_by_raising and (running is None or running.request.get(CALL_HEADER) is None)
         elsewhere = producer.connection if _address_of(producer.connection) != self._address else None
-        bypasses = not outbox or elsewhere is not None
+        bypasses = not outbox or elsewhere is not None or continues_direct_call
         is_active = self.is_active()
         if outbox and (bypasses or not is_active):
             self._log_bypass(name, elsewhere, is_active)
@@ -110,6 +111,7 @@ class CeleryCallSender:
                 _log.warning("call_bypassed", task=task, cause=cause, effect=_SENT_DIRECTLY, do=fix)
         else:
             cause = "Celery is eager, uses memory://, or runs in Django's tests"
+            cause = "retry() or replace() sends it, in a task that was not called through the outbox" if is_active else cause
             if self._is_new_warning(cause, task):
                 _log.info("call_bypassed", task=task, cause=cause, effect=_SENT_DIRECTLY)
 
