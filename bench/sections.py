@@ -235,7 +235,24 @@ times in milliseconds.
 Plain Celery does not wait for RabbitMQ to confirm a call. With bothends, calls stay fast while the broker refuses
 connections: after a new process's first call, the slowest of the next nine takes {redis_down_ms} ms on Redis, and
 {rabbitmq_down_ms} ms on RabbitMQ.
-""",
+
+The same run compares the current code with version {against}, and with a database that has {ended} ended calls in
+`celery_calls`. For the last column, the worker's two processes finish a backlog of {backlog} empty tasks that is already in
+Celery's broker.
+
+| | `delay()` in a transaction, ms | Until the task starts, ms | Empty tasks per second |
+|---|---|---|---|
+"""
+    + "".join(
+        f"| {name}, {server} | {{{broker}_{row}_delay_ms}} | {{{broker}_{row}_begin_ms}} | {{{broker}_{row}_per_s:spread}} |\n"
+        for broker, server in {"redis": "Redis", "rabbitmq": "RabbitMQ"}.items()
+        for row, name in {
+            "plain": "Celery",
+            "before": "bothends {against}",
+            "bothends": "bothends",
+            "full": "bothends with {ended} ended calls",
+        }.items()
+    ),
     "tasks": """\
 ## Django tasks, beside task queues
 

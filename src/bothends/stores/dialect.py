@@ -67,6 +67,7 @@ class SqlBuilder(ABC):
       seconds; its time as a number. These need ``lease_clock()`` among the parameters
     - ``{left:column}``: the seconds until a time of that clock, with the same need
     - ``{lock}``, ``{skip}``, ``{skipof:alias}``, ``{share}``: row locks. Only the first waits, and the last is shared
+    - ``{noflush}``: a true condition, with which the commit need not wait for the disk
     - ``{bytes:column}``: a text as bytes
     - ``column {any:param}``, ``column {text:param}``: whether it is one of the numbers, or texts, of ``values()``
     - ``{names}``: the rows (id, source) of ``names()``; ``{pairs:column}``: a table (source, id) of a start marker's messages

@@ -84,10 +84,13 @@ def arrive(store: Store, inbox: CallInbox, arrival: Arrival, lease_s: float, kee
 
 
 def start(store: Store, id: str, worker: str, lease_s: float) -> Steps[None]:
-    """Records a start. A call that has been reported as lost stays dead until ``renew`` or its end closes the dead letter."""
+    """Records a start. A call that has been reported as lost stays dead until ``renew`` or its end closes the dead letter.
+
+    A crash of the database may undo the start. The lease from the arrival remains, and ``renew`` restores the state.
+    """
     yield store.admin.change(
         "update {s}.celery_calls set state = 'started', starts = starts + 1, worker = :worker, deadline = {in:lease_s}, "
-        "changed_at = {now} where id = :id and state not in ('dead', 'ended')",
+        "changed_at = {now} where id = :id and state not in ('dead', 'ended') and {noflush}",
         id=id,
         worker=worker,
         lease_s=float(lease_s),

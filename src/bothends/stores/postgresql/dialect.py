@@ -97,6 +97,7 @@ class PostgresqlAdminSteps(AdminSteps):
         "skip": "for update skip locked",
         "skipof": "for update of {} skip locked",
         "share": "for share skip locked",
+        "noflush": "set_config('synchronous_commit', 'off', true) is not null",
         "bytes": "{}::varchar",  # relay connections return it as bytes
         "any": "= any(cast(:{} as bigint[]))",
         "text": "= any(cast(:{} as text[]))",

@@ -42,6 +42,7 @@ class SqliteAdminSteps(AdminSteps):
         "skip": "",
         "skipof": "",
         "share": "",
+        "noflush": "true",
         "bytes": "cast({} as blob)",
         "any": "in (select value from json_each(:{}))",
         "text": "in (select value from json_each(:{}))",
