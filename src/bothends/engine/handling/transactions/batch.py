@@ -200,7 +200,9 @@ class FetchedBatchProcessor(MessageProcessorBase):
         self._settle_duplicates(part, first, fresh, hashes, writes)
         if self._has_old_copies:
             yield from self._dead_letter_refused_copies(part, fresh, writes)
-        keys = {key for name, d in first.items() if name in fresh and (key := d.queue).keyed}
+        # Without an inbox, messages that share an id all run, and they may have different keys.
+        candidates = first.values() if config.consumer.inbox else [d for d in part if d.message is not None]
+        keys = {key for d in candidates if d.name in fresh and (key := d.queue).keyed}
         waiting: dict[OrderingKey, str] = {}
         if admitted.waiting is not None:
             # Only the keys that were found waiting, or that a redrive above has just parked, can be blocked.
