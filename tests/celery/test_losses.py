@@ -234,3 +234,19 @@ def test_a_queue_that_a_task_only_calls_does_not_count_as_read(on_redis):
     take(project, "slow", 1)
     project.until(lambda: project.calls()[1:] in (["dead"], ["ended"]))
     assert project.letters() == []
+
+
+def test_a_call_that_a_full_worker_has_taken_from_redis_but_not_read_is_not_lost(on_redis):
+    """A countdown raises the prefetch limit until it ends. The worker then leaves the answer to its last BRPOP unread."""
+    project = on_redis
+    project.settings("CELERY_WORKER_PREFETCH_MULTIPLIER, CELERY_BROKER_TRANSPORT_OPTIONS['polling_interval'] = 1, 80")
+    prepare(project)
+    project.worker("--concurrency", "1")
+    project.until(lambda: " ready." in project.log())
+    project.script("book.apply_async(['busy'], countdown=2, outbox=False)")
+    project.until(lambda: runs(project, "busy"))
+    project.script("note.delay('unread')")
+    project.until(lambda: project.calls() == ["sent"])
+    outlast_a_check(project)
+    outlast_a_check(project)
+    assert project.letters() == []

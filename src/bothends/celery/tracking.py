@@ -260,7 +260,7 @@ class CallTracker:
         if (reading := consumer.task_consumer) is not None:  # ``consume_from`` also grows by the queues that tasks only call
             self._queues = [identity_of(queue.name) for queue in reading.queues]
         queues = [*self._queues, *self._unknown_queues.copy()]
-        busy_s = intervals.LEASE_S / 2 if is_busy else 0.0
+        busy_s = intervals.LEASE_S / 4 if is_busy else 0.0
         write = partial(receiving.register, database.store, self._name, queues, live_s=live_s, busy_s=busy_s)
         database.transact(write, is_one_statement=True)
 
@@ -277,6 +277,10 @@ class CallTracker:
 
 def _is_busy(consumer: Any, since_tick_s: float) -> bool:
     """Returns whether the worker may be leaving messages unread in its socket, so that their queue only looks empty."""
+    # On Redis, a request for the next message may still be open when the worker reaches its prefetch limit.
+    qos = getattr(getattr(consumer.task_consumer, "channel", None), "_qos", None)
+    if qos is not None and not qos.can_consume():
+        return True
     pool = consumer.pool
     blocks = pool.is_green or type(pool).__module__ == "celery.concurrency.solo"
     is_starved = pool.is_green and since_tick_s > intervals.LEASE_S / 12  # one task that computes stops all greenlets
