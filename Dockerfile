@@ -1,5 +1,5 @@
 # Runs the relay and the worker of examples/django_shop. Its README has the commands.
-FROM python:3.13-slim
+FROM python:3.15-slim
 WORKDIR /build
 COPY pyproject.toml README.md LICENSE ./
 COPY src ./src

@@ -92,7 +92,7 @@ def _measured() -> dict[str, float]:
         try:
             figures = json.loads((RESULTS / f"{bench}.json").read_text())["figures"]
             found |= {name: float(figures[there]["median"]) for name, there in names.items()}
-        except (FileNotFoundError, KeyError):
+        except FileNotFoundError, KeyError:
             raise SystemExit(f"bench/results/{bench}.json is missing or incomplete; measure {bench} first") from None
     return found
 

@@ -5,9 +5,7 @@ import os
 import signal
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
-T = TypeVar("T")
 HANG_S = 90.0
 """Whatever takes longer hangs. No test chooses a limit of its own: give this one to ``join``, ``wait`` and ``result`` too."""
 _LOOK_AGAIN_S = 0.005
@@ -21,7 +19,7 @@ def _pause(asking_s: float) -> None:
     time.sleep(min(max(_LOOK_AGAIN_S, 4 * asking_s), _PAUSE_MAX_S) if time.sleep is _SLEEP else _LOOK_AGAIN_S)
 
 
-def until(
+def until[T](
     what: Callable[[], T], *, said: Callable[[], object] | None = None, meanwhile: Callable[[], object] | None = None
 ) -> T:
     """Returns the first true answer of ``what``.
@@ -76,5 +74,5 @@ def freeze(pid: int) -> None:
 def _named(what: Callable[[], object]) -> str:
     try:
         return f"`{' '.join(inspect.getsource(what).split())}`" if what.__name__ == "<lambda>" else what.__qualname__
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         return repr(what)

@@ -79,7 +79,7 @@ def jars(name: str, *sources: str) -> Path:
     if not done:
         for program in ("java", "mvn", *(["javac"] if code else [])):
             if not shutil.which(program):
-                raise Unavailable(f"`{program}` is not installed (Java 17 and Maven are needed)")
+                raise Unavailable(f"`{program}` is not installed (Java 25 and Maven 3.10 are needed)")
         _run(
             [
                 "mvn",

@@ -15,7 +15,7 @@ class Conda(NamedTuple):
     folder: Path
 
     @classmethod
-    def cached(cls, package: str) -> "Conda":
+    def cached(cls, package: str) -> Conda:
         return cls(package, CACHE / package.replace("=", "-"))
 
     def installed(self) -> bool:

@@ -36,7 +36,7 @@ class Kafka(Service):
         for program in ("java", "mvn"):
             if not shutil.which(program):
                 raise Unavailable(
-                    f"`{program}` is not installed (Java 17 and Maven are needed): "
+                    f"`{program}` is not installed (Java 25 and Maven 3.10 are needed): "
                     f"use `docker compose up -d --wait kafka`, or set {next(iter(self.urls))}"
                 )
         with MAVEN:

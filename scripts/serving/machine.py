@@ -112,12 +112,12 @@ def alive(pid: int | None, mark: str) -> bool:
         while not (command := (process / "cmdline").read_bytes()) and not ended() and time.monotonic() < deadline:
             time.sleep(0.001)
         return mark.encode() in command
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return False
 
 
 def read_pid(path: Path) -> int | None:
     try:
         return int(path.read_text().split("\n", 1)[0])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None

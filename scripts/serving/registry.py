@@ -21,7 +21,7 @@ class Registry(Command):
     def install(self) -> None:
         if not (shutil.which("java") and shutil.which("mvn")):
             raise Unavailable(
-                f"Java 17 and Maven are needed: use `docker compose up -d --wait registry`, or set {next(iter(self.urls))}"
+                f"Java 25 and Maven 3.10 are needed: use `docker compose up -d --wait registry`, or set {next(iter(self.urls))}"
             )
         if self.folder.exists():
             return

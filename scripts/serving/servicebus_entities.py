@@ -54,7 +54,7 @@ class Entity:
     kind: str
     settings: dict[str, str]
     created: str = field(default_factory=lambda: datetime.now(UTC).isoformat())
-    subscriptions: dict[str, "Entity"] = field(default_factory=dict)
+    subscriptions: dict[str, Entity] = field(default_factory=dict)
     has_rule: bool = True
     sessions: dict[str | None, dict[int, Stored]] = field(default_factory=dict)
     """Without sessions, all messages are under None."""

@@ -27,7 +27,7 @@ class Lock:
 
 @dataclass(eq=False)
 class Link:
-    peer: "Connection"
+    peer: Connection
     attach: list[Any]
     address: str
     entity: Entity | None = None

@@ -8,7 +8,7 @@ import math
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import closing
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Concatenate, Literal, NoReturn, ParamSpec, TypeAlias, TypeVar, get_type_hints
+from typing import TYPE_CHECKING, Any, Concatenate, Literal, NoReturn, get_type_hints
 
 from bothends.base.codecs import erased
 from bothends.base.codecs.binary import mark_of
@@ -37,11 +37,9 @@ if TYPE_CHECKING:
     from bothends.outbox import AsyncTransaction, SyncTransaction
 
 
-P = ParamSpec("P")
-T = TypeVar("T")
 InboxState = Literal["unseen", "parked", "processed", "dead"]
-_Work = Callable[[StandaloneInboxSteps], Steps[T]]
-_KeyAndWork: TypeAlias = "tuple[StandaloneInboxKey, _Work[bool]]"
+type _Work[T] = Callable[[StandaloneInboxSteps], Steps[T]]
+type _KeyAndWork = tuple[StandaloneInboxKey, _Work[bool]]
 
 RESULT_MAX = 1_048_576
 """The most bytes in a stored result."""
@@ -138,7 +136,7 @@ class Inbox:
         """Stores a result in an asynchronous transaction, with the parameters of ``set_result``."""
         await self._join_async(tx, functools.partial(_setting, self._key(consumer, source, id), _stored(result)))
 
-    def result(self, tx: SyncTransaction, consumer: str, *, id: str, source: str = "", type: type[T]) -> T:
+    def result[T](self, tx: SyncTransaction, consumer: str, *, id: str, source: str = "", type: type[T]) -> T:
         """Returns the stored result of a message, decoded as ``type``. Identify the message with the parameters of ``add``.
 
         Raises NoResult if no result is stored, and Undecodable if the result does not match ``type``.
@@ -146,9 +144,10 @@ class Inbox:
         value: T = self._join(tx, functools.partial(_reading, self._key(consumer, source, id), type), writes=False)
         return value
 
-    async def result_async(self, tx: AsyncTransaction, consumer: str, *, id: str, source: str = "", type: type[T]) -> T:
+    async def result_async[T](self, tx: AsyncTransaction, consumer: str, *, id: str, source: str = "", type: type[T]) -> T:
         """Returns a stored result in an asynchronous transaction, with the parameters of ``result``."""
-        return await self._join_async(tx, functools.partial(_reading, self._key(consumer, source, id), type), writes=False)
+        value: T = await self._join_async(tx, functools.partial(_reading, self._key(consumer, source, id), type), writes=False)
+        return value
 
     def state(self, consumer: str, *, id: str, source: str = "", tx: SyncTransaction | None = None) -> InboxState:
         """Returns the state of a message for a consumer: ``unseen``, ``parked`` (stored to be retried later), ``processed`` or
@@ -180,7 +179,7 @@ class Inbox:
         names = [name for old_name in former for name in (f"{self._service.name}.{old_name}", old_name)]
         self._former[consumer] = (*self._former.get(consumer, ()), *names)
 
-    def once(
+    def once[**P, T](
         self,
         consumer: str,
         *,
@@ -260,10 +259,10 @@ class Inbox:
             self._markers[dialect] = open_store(f"{dialect}://", self._schema).markers  # the connection is the caller's
         return self._markers[dialect]
 
-    def _join(self, tx: Any, work: _Work[T], *, writes: bool = True) -> T:
+    def _join[T](self, tx: Any, work: _Work[T], *, writes: bool = True) -> T:
         return join(_handle(tx, asynchronous=False), lambda dialect: work(self._steps(dialect)), writes=writes)
 
-    def _join_async(self, tx: Any, work: _Work[T], *, writes: bool = True) -> Coroutine[Any, Any, T]:
+    def _join_async[T](self, tx: Any, work: _Work[T], *, writes: bool = True) -> Coroutine[Any, Any, T]:
         handle = _handle(tx, asynchronous=True)
         joining = join_async(handle, lambda dialect: work(self._steps(dialect)), writes=writes)
         expect = getattr(handle, "bothends_expects", None)  # a handler's: the worker checks that the call is awaited

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypedDict
 
 from bothends.base.codecs.outbox_rows import (
     REPLY_BYTES,
@@ -42,8 +42,6 @@ if TYPE_CHECKING:
 
 __all__ = ["AddOptions", "AsyncTransaction", "Outbox", "SyncTransaction", "join_when_awaited", "watch_session"]
 
-T = TypeVar("T")
-
 
 class _Psycopg2Protocol(Protocol):
     def get_dsn_parameters(self) -> object: ...
@@ -53,13 +51,13 @@ class _DjangoConnectionProtocol(Protocol):
     def validate_no_broken_transaction(self) -> None: ...
 
 
-# Two aliases each: type checkers accept a type in one string literal, not in several joined ones.
-_DriverConnection: TypeAlias = "psycopg.Connection[Any] | sqlite3.Connection | _Psycopg2Protocol"
-SyncTransaction: TypeAlias = "Session | SAConnection | _DriverConnection | _DjangoConnectionProtocol | Context[Any]"
+# The public aliases are strings, because frameworks evaluate annotations and these libraries are not imported at run time.
+type _DriverConnection = psycopg.Connection[Any] | sqlite3.Connection | _Psycopg2Protocol
+type SyncTransaction = "Session | SAConnection | _DriverConnection | _DjangoConnectionProtocol | Context[Any]"
 """The types that ``add`` accepts as a transaction: a SQLAlchemy session or connection; a psycopg, psycopg2, Django or sqlite3
 connection; or a handler's context."""
-AsyncpgHandle: TypeAlias = "asyncpg.Connection[Any] | asyncpg.pool.PoolConnectionProxy[Any]"
-AsyncTransaction: TypeAlias = (
+type AsyncpgHandle = asyncpg.Connection[Any] | asyncpg.pool.PoolConnectionProxy[Any]
+type AsyncTransaction = (
     "AsyncSession | SAAsyncConnection | psycopg.AsyncConnection[Any] | AsyncpgHandle | aiosqlite.Connection | AsyncContext[Any]"
 )
 """The types that ``add_async`` accepts as a transaction: an asynchronous SQLAlchemy session or connection; an asynchronous
@@ -413,7 +411,7 @@ class Outbox:
             self._groups[dialect] = store.messages if self._by_message and not self._kept else store.outbox
         return self._groups[dialect]
 
-    def _write(self, tx: Any, handle: CallerConnectionInfo, rows: Sequence[OutboxRow], ids: T) -> Coroutine[Any, Any, T]:
+    def _write[T](self, tx: Any, handle: CallerConnectionInfo, rows: Sequence[OutboxRow], ids: T) -> Coroutine[Any, Any, T]:
         def steps(dialect: Dialect) -> Steps[T]:
             yield from self._group(dialect).add(rows)
             return ids
@@ -430,7 +428,7 @@ def watch_session(tx: Any, handle: CallerConnectionInfo, schema: str, type: str)
         sessions.watch(tx() if handle.name == "registry" else tx, schema, type)
 
 
-def join_when_awaited(
+def join_when_awaited[T](
     tx: Any, handle: CallerConnectionInfo, work: Callable[[Dialect], Steps[T]], *, schema: str, type: str, call: str
 ) -> Coroutine[Any, Any, T]:
     """Returns the coroutine that runs the step function ``work`` in the transaction of an asynchronous handle. If the coroutine
@@ -459,7 +457,7 @@ def join_when_awaited(
     return write() if expect is None else expect(call, write())
 
 
-async def _completed(ids: T) -> T:
+async def _completed[T](ids: T) -> T:
     return ids
 
 

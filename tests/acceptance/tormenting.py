@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import random
 import signal
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+
+import psutil
 
 from bothends.demo.processes import DemoProcess, children_of
 from bothends.demo.proxies import ProxyProcessController
@@ -19,23 +20,21 @@ class Frozen:
     """Processes that are stopped, by handles that no other process can be mistaken for."""
 
     def __init__(self, pids: Sequence[int]) -> None:
-        self._handles: list[int] = []
+        self._handles: list[psutil.Process] = []
         for pid in pids:
-            with contextlib.suppress(ProcessLookupError):
-                self._handles.append(os.pidfd_open(pid))
+            with contextlib.suppress(psutil.NoSuchProcess):
+                self._handles.append(psutil.Process(pid))
         self.count = self._signal(signal.SIGSTOP)
 
     def thaw(self) -> None:
         self._signal(signal.SIGCONT)
-        for handle in self._handles:
-            os.close(handle)
         self._handles = []
 
     def _signal(self, number: int) -> int:
         reached = 0
         for handle in self._handles:
-            with contextlib.suppress(ProcessLookupError):
-                signal.pidfd_send_signal(handle, number)
+            with contextlib.suppress(psutil.NoSuchProcess):
+                handle.send_signal(number)
                 reached += 1
         return reached
 

@@ -5,14 +5,13 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
 from bothends.brokers.kafka.client import CONSUMER_DEFAULTS
 from tests.waiting import HANG_S
 
-T = TypeVar("T")
 LONG_S = 2 * HANG_S
 """A lease, session or timeout that must not run out: whatever waits for its end hangs."""
 _LIMITS = (
@@ -54,7 +53,7 @@ def be_patient(patch: pytest.MonkeyPatch) -> None:
     patch.setitem(CONSUMER_DEFAULTS, "heartbeat.interval.ms", 100)
 
 
-def returned(call: Callable[[], T]) -> T:
+def returned[T](call: Callable[[], T]) -> T:
     """Returns or raises what ``call`` does, and fails if it hangs."""
     outcome: Future[T] = Future()
 

@@ -34,7 +34,7 @@ def no_bytecode(monkeypatch: pytest.MonkeyPatch) -> None:
 @dataclass
 class Tree:
     title: str
-    children: "list[Tree]"
+    children: list[Tree]
 
 
 def schema(field: tuple[Any, ...], kind: str) -> dict[str, Any]:

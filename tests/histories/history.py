@@ -102,7 +102,7 @@ class History:
                 yield
         except Fault as fault:
             self.fault = fault
-        except (Exception, Hang):
+        except Exception, Hang:
             self.fault = Fault("crash", traceback.format_exc()[-2000:].strip())
 
 

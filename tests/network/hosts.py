@@ -189,6 +189,6 @@ def can_make_hosts() -> bool:
     try:
         with Network() as network:
             network.vanish(network.host("probe"))
-    except (NoNamespaces, subprocess.CalledProcessError):
+    except NoNamespaces, subprocess.CalledProcessError:
         return False
     return True

@@ -31,7 +31,7 @@ class Database:
     The test reaches it through its Unix socket, which no fault of the network affects.
     """
 
-    def __init__(self, network: Network, name: str, primary: "Database | None" = None) -> None:
+    def __init__(self, network: Network, name: str, primary: Database | None = None) -> None:
         self.host, self._home = network.host(name), network.folder / name
         owner, programs, data = _POSTGRESQL.as_owner(), _POSTGRESQL.bin(), self._home / "data"
         self._home.mkdir()

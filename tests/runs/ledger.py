@@ -17,13 +17,11 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
-from typing import TypeVar
 
 from tests.runs.changes import git
 from tests.runs.steps import Step
 from tests.suite import outcomes, stopwatch
 
-T = TypeVar("T")
 FOLDER = Path("build/runs")
 _SHOW_EVERY_S = 0.2
 
@@ -47,10 +45,10 @@ def write_at_once(path: Path, text: str) -> None:
     path.with_suffix(".new").replace(path)
 
 
-def _read(path: Path, parse: Callable[[str], T]) -> T | None:
+def _read[T](path: Path, parse: Callable[[str], T]) -> T | None:
     try:
         return parse(path.read_text("utf-8")) if path.exists() else None
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         sys.exit(f"{path} is damaged, or from another version of the suite; delete it")
 
 

@@ -124,7 +124,7 @@ def family(tmp_path: Path) -> Iterator[Family]:
 def exists(pid: int) -> bool:
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
 
 
@@ -132,7 +132,7 @@ def lives_on(pid: int) -> bool:
     """A process that was sent SIGKILL may still exist for a moment."""
     try:
         status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
     return not int(status["ShdPnd"], 16) & 1 << signal.SIGKILL - 1 and exists(pid)
 

@@ -31,7 +31,7 @@ class Gate:
     tiers: Mapping[str, Sequence[str]]
 
     @classmethod
-    def of(cls, root: Path) -> "Gate":
+    def of(cls, root: Path) -> Gate:
         table, tiers = (tomllib.loads((root / path).read_text()) for path in (TABLE, TIERS))
         return cls(table, costs.read(root / costs.RECORD), tiers)
 

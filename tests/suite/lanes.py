@@ -95,7 +95,7 @@ class _Scheduling(EachScheduling):
         self._session.testscollected = sum(map(len, self.node2collection.values()))  # xdist counts one process's
         super().schedule()
 
-    def remove_node(self, node: "WorkerController") -> str | None:
+    def remove_node(self, node: WorkerController) -> str | None:
         """No other process takes over the tests of one that has died, which fails the run."""
         crashed = super().remove_node(node)
         self._removed2pending.clear()
@@ -114,7 +114,7 @@ class _Dealer:
         elapsed_s = {case: cost.elapsed_s * will_run(case) for case, cost in costs.read(config.rootpath / costs.RECORD).items()}
         self._plan = planned(_files_asked_for(config), elapsed_s, config.option.numprocesses)
 
-    def pytest_configure_node(self, node: "WorkerController") -> None:
+    def pytest_configure_node(self, node: WorkerController) -> None:
         node.workerinput.update(plan=self._plan, lane=len(self._pids))
         self._pids.append(node.gateway.remote_exec("import os; channel.send(os.getpid())").receive())
 

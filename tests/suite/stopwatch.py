@@ -38,7 +38,7 @@ def _processor_s(pid: int) -> float:
     try:
         with open(f"/proc/{pid}/stat") as file:
             ticks = sum(map(int, file.read().rpartition(")")[2].split()[11:15]))
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return 0
     return ticks / os.sysconf("SC_CLK_TCK") + sum(map(_processor_s, _children(pid)))
 

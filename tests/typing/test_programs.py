@@ -80,7 +80,7 @@ def pyright(project: Path) -> Problems:
             {
                 "typeCheckingMode": "strict",
                 "extraPaths": [str(ROOT / "src")],
-                "pythonVersion": "3.11",
+                "pythonVersion": "3.15",
             }
         )
     )

@@ -33,7 +33,7 @@ def main() -> int:
     try:
         result = play(options, folder)
         keep = not result["ok"]
-    except (KeyboardInterrupt, SystemExit):
+    except KeyboardInterrupt, SystemExit:
         keep = False
         raise
     finally:

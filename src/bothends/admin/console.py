@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from functools import cache
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from bothends.admin.dead_letters import owners
 from bothends.base.config.resolving import app_name, need_broker, need_database
@@ -36,13 +36,12 @@ from bothends.stores.transactions import in_transaction
 
 _AGAIN_S = 0.1
 """Seconds between repeated cancel requests. A request is lost if it arrives between two statements."""
-T = TypeVar("T")
 _PING_S = 2.0
 _LIMIT_S, _COMMAND_LIMIT_S = 10.0, 300.0
 """Time limit in seconds for one query or change: by default, and on the command line."""
 
 
-def limited(steps: Steps[T], connection: Connection, limit_s: float) -> Steps[T]:
+def limited[T](steps: Steps[T], connection: Connection, limit_s: float) -> Steps[T]:
     """Runs ``steps`` with a time limit. If they take longer than ``limit_s`` on ``connection``, cancels them and raises
     TooSlow."""
     ends_at = time.monotonic() + limit_s
@@ -111,13 +110,13 @@ class AdminDatabase:
     renamed: dict[str, str] = field(default_factory=dict)
     """Maps the stored name of a consumer to its name in the code, where the two differ after a rename."""
 
-    def ask(self, steps: Steps[T]) -> T:
+    def ask[T](self, steps: Steps[T]) -> T:
         """Runs a read-only step function. Redacts the result, and replaces stored consumer names by those in the code."""
         with self._naming_wrong_tables():
             result = run(limited(steps, self.connection, self.limit_s), self.connection)
         return self.redactor.shown(cast("T", _as_declared(result, self.renamed)))
 
-    def ask_list(self, steps: Steps[list[T]]) -> list[T]:
+    def ask_list[T](self, steps: Steps[list[T]]) -> list[T]:
         """Like ``ask``, for a step function that lists a consumer's rows. Returns an empty list if the consumer has never
         started."""
         try:
@@ -125,7 +124,7 @@ class AdminDatabase:
         except OperatorTargetNotFound:
             return []
 
-    def transact(self, make: Callable[[], Steps[T]]) -> T:
+    def transact[T](self, make: Callable[[], Steps[T]]) -> T:
         """Runs the step function that ``make`` returns in one transaction, and returns its result."""
         with self._naming_wrong_tables():
             return in_transaction(self.connection, lambda: limited(make(), self.connection, self.limit_s))
@@ -348,7 +347,7 @@ class AdminSession:
         """Returns the broker, or None if it is not configured or does not answer within two seconds."""
         try:
             return self.answering_broker(service)
-        except (ConfigError, PublishError):
+        except ConfigError, PublishError:
             return None
 
     def broker_of(self, consumer: str) -> Broker | None:

@@ -101,7 +101,7 @@ def unread_retries(console: AdminSession, service: Service, row: StoredConsumer)
     try:
         broker = console.answering_broker(service)
         lags = broker.lag(note.group, existing) if (existing := list(broker.topic_ids(topics))) else []
-    except (ConfigError, PublishError):
+    except ConfigError, PublishError:
         return {"retries": None}
     unread = 0
     for lag in lags:

@@ -137,7 +137,7 @@ def _age_s(rfc3339: str | None) -> float | None:
         return None
     try:
         return max(0.0, time.time() - max(0.0, datetime.fromisoformat(rfc3339).timestamp()))
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return None
 
 

@@ -91,7 +91,7 @@ def check_no_relay(console: AdminSession, planned: Sequence[ConsumerQueue]) -> N
     for service in console.app.services if missing else ():
         try:
             database = console.database(service)
-        except (ConfigError, StoreUnavailable):  # The broker may be set up before any database exists.
+        except ConfigError, StoreUnavailable:  # The broker may be set up before any database exists.
             continue
         if database.ask(outbox_counts.has_live_relay(database.store.admin)):
             raise OperatorCommandRefused(

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from bothends.admin import resets
 from bothends.admin.console import AdminDatabase
@@ -38,7 +38,6 @@ from bothends.stores.steps import Steps
 _VERSIONS_AT_ONCE = 5_000
 _BEFORE_START = 10_000
 """How many records before the start of a replay are searched, in each partition, for events that were published twice."""
-T = TypeVar("T")
 
 
 class _ReplayedPage(NamedTuple):
@@ -337,7 +336,7 @@ class ConsumerReplay:
         detail = {"again": self._to, "moves": [move.as_json() for move in self.partitions[:100]]}
         yield from audit(admin, actor, "consumers reset", consumer.name, detail)
 
-    def _change(self, make: Callable[[], Steps[T]]) -> T:
+    def _change[T](self, make: Callable[[], Steps[T]]) -> T:
         """Runs one transaction of the replay."""
 
         def steps() -> Steps[T]:

@@ -16,7 +16,7 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cache, partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from bothends.admin import story_sagas, trace
 from bothends.admin.console import AdminDatabase, AdminSession
@@ -40,7 +40,6 @@ from bothends.stores.sagas.instance import instance_of
 from bothends.stores.sagas.instance_rows import SagaRow
 from bothends.stores.steps import Steps
 
-T = TypeVar("T")
 EVENTS_MAX, DEPTH_MAX = 500, 30
 """Largest number of events in a story, and of events in a chain of causes."""
 FOLLOWED_MAX = 100
@@ -153,10 +152,10 @@ class StorySearch:
         advice = "; `bothends trace` has a longer timeout" if self._for_page else ""
         self._note(f"the database of {name} was not searched completely: {error}{advice}")
 
-    def _ask(self, database: AdminDatabase, make: Callable[[AdminSteps], Steps[list[T]]]) -> list[T]:
+    def _ask[T](self, database: AdminDatabase, make: Callable[[AdminSteps], Steps[list[T]]]) -> list[T]:
         return self._try(database, lambda: database.ask(make(database.store.admin)))
 
-    def _try(self, database: AdminDatabase, read: Callable[[], list[T]]) -> list[T]:
+    def _try[T](self, database: AdminDatabase, read: Callable[[], list[T]]) -> list[T]:
         """Returns what ``read`` finds, or nothing if the database fails or has failed before."""
         if database in self._services:
             try:

@@ -330,7 +330,7 @@ def _parsed(name: str, path: Path, size: int, changed_ns: int) -> _ParsedSourceF
     file is parsed only once."""
     try:
         tree = ast.parse(path.read_text() if size <= _SIZE_MAX else "")
-    except (OSError, ValueError, SyntaxError, RecursionError):
+    except OSError, ValueError, SyntaxError, RecursionError:
         return _ParsedSourceFile([], set())  # a file that cannot be parsed cannot be imported either
     package = name.split(".") if path.name == "__init__.py" else name.split(".")[:-1]
     calls = (node for node in ast.walk(tree) if isinstance(node, ast.Call))

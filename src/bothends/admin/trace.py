@@ -223,7 +223,7 @@ def time_of(entry: Entry) -> float:
     """Returns an entry's Unix time, or infinity if it has no valid time."""
     try:
         return datetime.fromisoformat(entry["at"]).timestamp()
-    except (TypeError, ValueError, OverflowError, OSError):
+    except TypeError, ValueError, OverflowError, OSError:
         return math.inf
 
 

@@ -12,9 +12,7 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from contextvars import ContextVar
 from datetime import timedelta
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol
-
-from typing_extensions import TypeVar
+from typing import TYPE_CHECKING, Any, Literal, Protocol
 
 from bothends.base.events import UNSET, EventId, NotDone, Unset
 from bothends.base.timers import AsyncContextTimers, ContextTimers
@@ -28,12 +26,6 @@ if TYPE_CHECKING:
     import psycopg
     from sqlalchemy.ext.asyncio import AsyncSession
     from sqlalchemy.orm import Session
-
-
-R = TypeVar("R")
-D = TypeVar("D", default=Any)
-S = TypeVar("S", bound="Session | AsyncSession")
-K = TypeVar("K", bound="sqlite3.Connection | psycopg.Connection[Any] | psycopg.AsyncConnection[Any] | aiosqlite.Connection")
 
 
 class _HandlerRunStateProtocol(Protocol):
@@ -130,20 +122,22 @@ def _check_repeat_within(name: str, if_unknown: object, repeat_within: object) -
 
 
 class _SessionDescriptor:
-    def __get__(self, instance: _HandlerContextBase[S], owner: Any = None, /) -> S:
+    def __get__[S: Session | AsyncSession](self, instance: _HandlerContextBase[S], owner: Any = None, /) -> S:
         if instance is None:
             return self  # type: ignore[unreachable]
         return instance._scope.session()  # type: ignore[no-any-return]
 
 
 class _HandlerConnectionProperty:
-    def __get__(self, instance: _HandlerContextBase[K], owner: Any = None, /) -> K:
+    def __get__[K: sqlite3.Connection | psycopg.Connection[Any] | psycopg.AsyncConnection[Any] | aiosqlite.Connection](
+        self, instance: _HandlerContextBase[K], owner: Any = None, /
+    ) -> K:
         if instance is None:
             return self  # type: ignore[unreachable]
         return instance._scope.connection()  # type: ignore[no-any-return]
 
 
-class _HandlerContextBase(Generic[D]):
+class _HandlerContextBase[D = Any]:
     """The attributes that all handler contexts share. ``attempt`` is 1 on the first run, and ``resources`` is what the
     service's ``lifespan`` yielded."""
 
@@ -154,7 +148,7 @@ class _HandlerContextBase(Generic[D]):
     _scope: HandlerContextBackend
 
 
-class _MessageContextBase(_HandlerContextBase[D]):
+class _MessageContextBase[D = Any](_HandlerContextBase[D]):
     """Attributes and methods of contexts for a single message."""
 
     message: Message
@@ -190,7 +184,7 @@ class _MessageContextBase(_HandlerContextBase[D]):
         return self._scope.emit(event, arguments)
 
 
-class Context(_MessageContextBase[D]):
+class Context[D = Any](_MessageContextBase[D]):
     """The ``ctx`` argument of a synchronous handler. ``session`` and ``connection`` belong to the worker's transaction: write
     through them, but never commit them.
 
@@ -213,7 +207,7 @@ class Context(_MessageContextBase[D]):
         before ``begin``."""
         return self._scope.reading()  # type: ignore[no-any-return]
 
-    def once(
+    def once[R](
         self,
         name: str,
         call: Callable[[str], R],
@@ -246,7 +240,7 @@ class Context(_MessageContextBase[D]):
         return value
 
 
-class AsyncContext(_MessageContextBase[D]):
+class AsyncContext[D = Any](_MessageContextBase[D]):
     """The ``ctx`` argument of an asynchronous handler. It works like ``Context``, but you await ``begin`` and ``once``, and use
     ``reading`` in ``async with``."""
 
@@ -263,7 +257,7 @@ class AsyncContext(_MessageContextBase[D]):
         """Opens a short read-only transaction, as ``Context.reading`` does."""
         return self._scope.reading()  # type: ignore[no-any-return]
 
-    async def once(
+    async def once[R](
         self,
         name: str,
         call: Callable[[str], Awaitable[R]],
@@ -281,7 +275,7 @@ class AsyncContext(_MessageContextBase[D]):
         return value
 
 
-class _BatchContextBase(_HandlerContextBase[D]):
+class _BatchContextBase[D = Any](_HandlerContextBase[D]):
     """Attributes and methods of contexts for batch handlers."""
 
     messages: list[Message]
@@ -328,7 +322,7 @@ class _BatchContextBase(_HandlerContextBase[D]):
             raise AttributeError(f"{type(self).__name__} has no {name!r}")
 
 
-class BatchContext(_BatchContextBase[D]):
+class BatchContext[D = Any](_BatchContextBase[D]):
     """The ``ctx`` argument of a synchronous batch handler, which handles all of its events in one transaction.
 
     ``messages`` holds the events' envelopes, in the same order as the events. ``attempt`` can be above 1 only if the batch has
@@ -341,7 +335,7 @@ class BatchContext(_BatchContextBase[D]):
         return ContextTimers(self._scope.extension("timers"), is_batch=True)
 
 
-class AsyncBatchContext(_BatchContextBase[D]):
+class AsyncBatchContext[D = Any](_BatchContextBase[D]):
     """The ``ctx`` argument of an asynchronous batch handler. It works like ``BatchContext``."""
 
     @property

@@ -11,16 +11,15 @@ import enum
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final, Literal, TypeAlias, TypeVar
+from typing import Any, Final, Literal
 
 import msgspec
 
 from bothends.errors import ConfigError
 
-E = TypeVar("E")
-EventId: TypeAlias = str
+EventId = str
 """The id of an event: the string that ``add`` and ``emit`` return."""
-KeyRule: TypeAlias = "str | Callable[[Any], str | None] | None"
+type KeyRule = str | Callable[[Any], str | None] | None
 
 _MARK = "__bothends_event__"
 TYPE_MAX = 255
@@ -103,7 +102,7 @@ class Tombstone:
         return f"Tombstone({self.type!r}, key={self.key!r})"
 
 
-def event(
+def event[E](
     type: str,
     *,
     version: int = 1,
@@ -165,7 +164,7 @@ def event(
     return mark
 
 
-def command(
+def command[E](
     type: str,
     *,
     version: int = 1,

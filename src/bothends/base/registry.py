@@ -8,15 +8,13 @@ import json
 import threading
 from collections.abc import Callable, Hashable
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote, unquote
 from uuid import UUID
 
 from bothends.base.config.urls import address_of, parts_of
 from bothends.core.thread_context import empty_context
 from bothends.errors import RegistryError, Undecodable
-
-T = TypeVar("T")
 
 TIMEOUT_S = 30.0
 _CACHED_MAX = 1_000
@@ -74,7 +72,7 @@ class ConfluentRegistryClient:
         path = f"/compatibility/subjects/{name}/versions{'' if mode.endswith('TRANSITIVE') else '/latest'}"
         return self._call(path, "is_compatible", request, missing=(_NO_SUBJECT, _NO_VERSION)) is not False, mode
 
-    def _cached(self, key: Hashable, call: Callable[[], T], wait_s: float) -> T | None:
+    def _cached[T](self, key: Hashable, call: Callable[[], T], wait_s: float) -> T | None:
         """Runs ``call`` in a thread, once for all callers with the same ``key``, and returns its result, or None if it takes
         longer than ``wait_s``. A result is cached. An error is raised and not cached."""
         with self._lock:
@@ -102,7 +100,7 @@ class ConfluentRegistryClient:
         try:
             answer = json.loads(body)
             return None if answer.get("error_code") in missing else answer[field]
-        except (ValueError, KeyError, AttributeError):
+        except ValueError, KeyError, AttributeError:
             fix = (
                 ("`bothends contracts check` shows the incompatible change")
                 if status == 409
@@ -141,7 +139,7 @@ def _fingerprint(avro: str) -> bytes:
     return fingerprint_of(avro.encode())
 
 
-def _fulfil(future: Future[T], call: Callable[[], T]) -> None:
+def _fulfil[T](future: Future[T], call: Callable[[], T]) -> None:
     try:
         future.set_result(call())
     except Exception as error:

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from bothends.base.events import EventType, EventVersionConverter, describe
 from bothends.core.signatures import check_function
 from bothends.errors import ConfigError
 
-F = TypeVar("F", bound=Callable[[Any], Any])
 
-
-def upcast(old: type[Any], new: type[Any], *, may_drop: bool = False) -> Callable[[F], F]:
+def upcast[F: Callable[[Any], Any]](old: type[Any], new: type[Any], *, may_drop: bool = False) -> Callable[[F], F]:
     """Registers a function that converts an event to its next version. Handlers of ``new`` then receive old events too.
 
     The function may run several times for one message, so it must do no I/O. If it raises, the message becomes a dead
@@ -29,7 +27,7 @@ def upcast(old: type[Any], new: type[Any], *, may_drop: bool = False) -> Callabl
     return _registering("up", describe(old), describe(new), may_drop)
 
 
-def downcast(new: type[Any], old: type[Any]) -> Callable[[F], F]:
+def downcast[F: Callable[[Any], Any]](new: type[Any], old: type[Any]) -> Callable[[F], F]:
     """Registers a function that converts an event to its previous version. Both versions are then published in one message.
 
     Define the function in the same module as ``new``, so that every producer imports it.
@@ -44,7 +42,9 @@ def downcast(new: type[Any], old: type[Any]) -> Callable[[F], F]:
     return _registering("down", describe(old), describe(new), False)
 
 
-def _registering(way: Literal["up", "down"], old: EventType, new: EventType, may_drop: bool) -> Callable[[F], F]:
+def _registering[F: Callable[[Any], Any]](
+    way: Literal["up", "down"], old: EventType, new: EventType, may_drop: bool
+) -> Callable[[F], F]:
     if (old.type, old.version + 1) != (new.type, new.version):
         raise ConfigError(
             f"@{way}cast: {old.cls.__qualname__} ({old.type}, version {old.version}) is not the version before "

@@ -7,7 +7,7 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from bothends.core.thread_context import empty_context
 from bothends.telemetry import logs
@@ -19,11 +19,7 @@ class _ClosableClient(Protocol):
     def close(self) -> None: ...
 
 
-C = TypeVar("C", bound=_ClosableClient)
-T = TypeVar("T")
-
-
-class ClientThreadPool(Generic[C]):
+class ClientThreadPool[C: _ClosableClient]:
     """A thread pool in which each thread has its own broker client. Only one thread at a time may use the pool.
 
     A thread is started only when all others are busy. The threads are daemons, so that a long poll does not delay the end of
@@ -41,7 +37,7 @@ class ClientThreadPool(Generic[C]):
         self._running = [future for future in self._running if not future.done()]
         return max(0, self._most - len(self._running))
 
-    def submit(self, call: Callable[[C], T]) -> Future[T]:
+    def submit[T](self, call: Callable[[C], T]) -> Future[T]:
         """Schedules ``call(client)`` on a pool thread. If connecting fails, the future gets that error, and the next call
         connects again."""
         future: Future[T] = Future()

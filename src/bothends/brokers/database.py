@@ -350,7 +350,7 @@ def _headers(packed: bytes) -> Headers:
     header, so that the record does not stop the consumer."""
     try:
         return unpack_headers(packed)
-    except (msgspec.DecodeError, UnicodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeError, RecursionError:
         return [("unreadable-headers", packed)]
 
 

@@ -21,7 +21,7 @@ import uuid
 import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 import msgspec
@@ -41,8 +41,6 @@ from bothends.stores.caller_transaction import SqliteExecutor
 from bothends.stores.groups import sqlite_groups
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs
-
-T = TypeVar("T")
 
 _log = logs.get("brokers")
 
@@ -386,7 +384,7 @@ class SqliteRecordLog(SqlConsumerGroupStore):
 
     # Groups
 
-    def _run(self, steps: Steps[T]) -> T:
+    def _run[T](self, steps: Steps[T]) -> T:
         with self._file.writing() as connection:
             return run(steps, SqliteExecutor(connection))
 

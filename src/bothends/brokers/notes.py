@@ -1,18 +1,17 @@
 """Parses the small metadata notes that bothends stores at a broker, where other programs can overwrite them."""
 
 import json
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import msgspec
 
 from bothends.errors import Blame, PublishError
 
-T = TypeVar("T")
 NoteId = Annotated[str, msgspec.Meta(pattern=r"\A[ -~]{1,255}\Z")]
 """The id of a topic or queue. It is stored with messages, and is part of index entries."""
 
 
-def read_note(place: str, note: bytes | str, kind: type[T]) -> T:
+def read_note[T](place: str, note: bytes | str, kind: type[T]) -> T:
     """Parses a JSON metadata note that is stored at the broker into the type ``kind``. Raises PublishError (TOPIC) if it does
     not fit. ``place`` names the note's location in the error message."""
     try:

@@ -39,7 +39,7 @@ from bothends.stores.faults import DatabaseErrorKind, fault_within
 
 TX: ContextVar[Any] = ContextVar("bothends_celery_task_transaction", default=None)
 """The session or connection of the running attempt."""
-_ATTEMPT: ContextVar["_InboxAttempt | None"] = ContextVar("bothends_celery_attempt", default=None)
+_ATTEMPT: ContextVar[_InboxAttempt | None] = ContextVar("bothends_celery_attempt", default=None)
 _IS_DELIVERING = ContextVar("bothends_celery_delivering", default=False)
 """Set from the beginning of an attempt until its ``on_commit`` callbacks have ended."""
 _HAS_RETURNED: WeakKeyDictionary[Any, bool] = WeakKeyDictionary()

@@ -180,7 +180,7 @@ def unix_of_header(value: object) -> float | None:
     try:
         moment = datetime.fromisoformat(str(value))
         return max(0.0, (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp())
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from contextlib import closing
 from functools import cached_property, partial
-from typing import Any, TypeVar
+from typing import Any
 
 from bothends.base.codecs.cloudevents import is_name
 from bothends.base.codecs.outbox_rows import OutboxRow, outbox_row
@@ -28,7 +28,6 @@ from bothends.stores.second_broker import mark_for_caller
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 
-T = TypeVar("T")
 NAME = "celery"
 """The name of the built-in consumer, and of the second broker."""
 KEEP_S = 7 * 86_400.0
@@ -103,7 +102,7 @@ class CeleryDatabase:
             self._is_marked = yield from mark_for_caller(open_store(f"{dialect}://", self.service.schema), NAME)
         yield from self._outbox._group(dialect).add([row])
 
-    def transact(
+    def transact[T](
         self, make: Callable[[], Steps[T]], *, is_one_statement: bool = False, is_read_only: bool = False, may_wait: bool = True
     ) -> T:
         """Runs a step function in a transaction on this process's connection. It may run twice if the connection is lost.

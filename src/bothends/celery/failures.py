@@ -132,7 +132,7 @@ def _with_message(app: Any, row: CallRow, message: Any) -> CallRow:
     try:
         received = record_received(app, message, row.id, row.task)
         queue = destination_of(app, publish_arguments(received)[0])
-    except (TypeError, ValueError, LookupError):
+    except TypeError, ValueError, LookupError:
         return row
     return row._replace(queue=identity_of(queue), message=encode_call(received))
 
@@ -200,7 +200,7 @@ def _dead_letter_of(
 def _as_json(call: dict[str, Any], body: bytes) -> bytes:
     try:
         return json.dumps(call, default=lambda value: getattr(value, "__dict__", None) or str(value), skipkeys=True).encode()
-    except (ValueError, RecursionError):  # pickled objects can refer to each other
+    except ValueError, RecursionError:  # pickled objects can refer to each other
         return body
 
 
@@ -242,5 +242,5 @@ def _parameter_names(task: Any, args: list[Any]) -> list[str]:
     """Returns the names of the parameters that take ``args``, by which they are redacted. Without names, all are hidden."""
     try:
         return [] if task is None else list(inspect.signature(task.run).bind_partial(*args).arguments)
-    except (TypeError, ValueError, NameError):  # the call does not fit, or an annotation cannot be evaluated
+    except TypeError, ValueError, NameError:  # the call does not fit, or an annotation cannot be evaluated
         return []

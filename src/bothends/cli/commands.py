@@ -117,7 +117,7 @@ def execute(arguments: list[str], early: list[SpareProcess]) -> int:
         return status_ if isinstance(status_, int) else 0
     except typer.Exit as error:
         return error.exit_code
-    except (typer.Abort, KeyboardInterrupt):
+    except typer.Abort, KeyboardInterrupt:
         complain("the command was interrupted before it finished")
         return EXIT_INTERRUPTED
     except BrokenPipeError:  # the reader, such as `head`, has closed the pipe

@@ -20,7 +20,7 @@ _PROJECT = """\
 [project]
 name = "shop"
 version = "0.1.0"
-requires-python = ">=3.11"
+requires-python = ">=3.15"
 dependencies = ["bothends"]
 
 """

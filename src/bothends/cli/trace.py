@@ -136,5 +136,5 @@ def _moment(text: str | None) -> str:
     """Formats a time to the second. A sender can put any text into an event's time, and such text is left out."""
     try:
         return f"{datetime.fromisoformat(text or '').astimezone(UTC):%Y-%m-%d %H:%M:%SZ}"
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return ""

@@ -22,6 +22,6 @@ def _commit() -> str | None:
     for installed in distributions(name="bothends", path=[str(Path(bothends.__file__).parents[1])]):
         try:
             return str(json.loads(installed.read_text("direct_url.json") or "{}")["vcs_info"]["commit_id"])
-        except (ValueError, LookupError, TypeError):  # installed from a wheel or a folder, or the file is damaged
+        except ValueError, LookupError, TypeError:  # installed from a wheel or a folder, or the file is damaged
             return None
     return None

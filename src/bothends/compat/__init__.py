@@ -1,7 +1,7 @@
 """Lists deprecated names with their replacements, and warns the programs that use them.
 
 This package imports nothing else of bothends, so every module can import it. A replacement is looked up by its name, at the
-moment of use. No name is marked with ``typing_extensions.deprecated``, because strict pyright rejects programs that use such a
+moment of use. No name is marked with ``warnings.deprecated``, because strict pyright rejects programs that use such a
 name.
 """
 

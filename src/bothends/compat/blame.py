@@ -4,11 +4,9 @@ needs no case for them."""
 from __future__ import annotations
 
 import enum
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from bothends.compat import REPLACED, warn
-
-T = TypeVar("T")
 
 
 def _member(blames: Any, old: str) -> Any:
@@ -20,12 +18,12 @@ class DeprecatingEnumMeta(enum.EnumType):
     """The metaclass of ``Blame``. It resolves the deprecated members, with a warning, by attribute, by name and by value."""
 
     @property
-    def EVENT(cls: type[T]) -> T:
+    def EVENT[T](cls: type[T]) -> T:
         member: T = _member(cls, "EVENT")
         return member
 
     @property
-    def PLACE(cls: type[T]) -> T:
+    def PLACE[T](cls: type[T]) -> T:
         member: T = _member(cls, "PLACE")
         return member
 

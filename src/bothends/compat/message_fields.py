@@ -7,13 +7,11 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 import msgspec
 
 from bothends.compat import TOOLS, callers, successor, warn
-
-T = TypeVar("T")
 
 _READERS = ("fields", "replace", "_replace")
 """The functions of ``dataclasses`` that read the fields. Each call of ``replace``, ``asdict``, ``astuple`` or ``fields`` reads
@@ -80,7 +78,7 @@ def _pydantic_schema(struct: type[msgspec.Struct], _: object, handler: Any) -> A
     )
 
 
-def like_dataclass(struct: type[T]) -> type[T]:
+def like_dataclass[T](struct: type[T]) -> type[T]:
     """Class decorator that makes a frozen msgspec Struct usable like a frozen dataclass, with ``dataclasses`` functions and
     pydantic."""
     for name in ("__dataclass_fields__", "__dataclass_params__"):

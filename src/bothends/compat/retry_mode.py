@@ -1,11 +1,9 @@
 """Keeps the deprecated ``Retry(mode=...)`` and ``Retry.mode`` working. The mode is stored, but has no effect."""
 
 import sys
-from typing import Any, TypeVar
+from typing import Any
 
 from bothends.compat import TOOLS, direct_user, warn
-
-T = TypeVar("T")
 
 # Private copies of the mode strings, which `is` can distinguish from literals in a program. So neither the default nor a value
 # that `dataclasses.replace` passes on causes a warning.
@@ -41,7 +39,7 @@ def asks_to_block(retry: object) -> bool:
     return vars(retry).get("mode") == "block"
 
 
-def with_mode(retry: type[T]) -> type[T]:
+def with_mode[T](retry: type[T]) -> type[T]:
     """Class decorator that makes the ``mode`` field of the Retry dataclass warn, and lets ``case Retry(...)`` match every field
     by position."""
     setattr(retry, "mode", _DeprecatedRetryMode())  # noqa: B010

@@ -24,7 +24,7 @@ def warn_once(event: Any) -> bool:
         return False
     try:
         file, line = inspect.getfile(event.cls), inspect.getsourcelines(event.cls)[1]
-    except (OSError, TypeError):  # it has no source
+    except OSError, TypeError:  # it has no source
         file = event.cls.__module__
         line = 0
     warnings.warn_explicit(

@@ -16,11 +16,9 @@ import math
 from collections import deque
 from collections.abc import Hashable, Iterator
 from dataclasses import dataclass, field
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from bothends.core.backoff import Backoff
-
-L = TypeVar("L")
 
 THREADS = 4
 """Messages that a consumer handles at once if ``concurrency`` is not given; 1 on SQLite, which has one writer at a time."""
@@ -92,7 +90,7 @@ class ConnectionLoanState(enum.Enum):
 
 
 @dataclass(eq=False, slots=True)
-class ConnectionLoan(Generic[L]):
+class ConnectionLoan[L]:
     """One request for a database connection, from the wait until the connection is returned. Only ``ConnectionAllocator``
     changes it."""
 
@@ -109,7 +107,7 @@ class ConnectionLoan(Generic[L]):
 
 
 @dataclass(eq=False, slots=True)
-class _ConsumerConnectionLoans(Generic[L]):
+class _ConsumerConnectionLoans[L]:
     """One consumer's waiting connection requests, and how many connections it holds. Exists only while it has either."""
 
     waiting: tuple[deque[ConnectionLoan[L]], ...] = field(default_factory=lambda: (deque(), deque(), deque()))
@@ -118,13 +116,13 @@ class _ConsumerConnectionLoans(Generic[L]):
     served_s: float = -math.inf
 
 
-class _IdleConnection(NamedTuple, Generic[L]):
+class _IdleConnection[L](NamedTuple):
     connection: L
     kind: Hashable
     since_s: float
 
 
-class ConnectionAllocator(Generic[L]):
+class ConnectionAllocator[L]:
     """Shares a process's database connections fairly among its consumers, within a budget.
 
     After each call, the caller must wake the borrowers in ``granted``, close the connections in ``closing``, and empty both

@@ -206,7 +206,7 @@ def bounded_delay_s(seconds: object) -> float:
     number."""
     try:
         value = float(seconds)  # type: ignore[arg-type]
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return 0.0
     return min(max(value, 0.0), DELAY_MAX_S) if value == value else 0.0
 

@@ -40,7 +40,7 @@ def canonical(body: bytes) -> bytes:
         return body
     try:
         fast = _encode(_decode(body))
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         return _canonical_slow_path(body)
     # Re-encoding never lengthens valid JSON. So equal length proves that nothing was lost: no name stood twice, and
     # there was no white space, longer escape or "-0" either. Any other body takes the slow, exact way.

@@ -102,7 +102,7 @@ def indented(body: bytes) -> str | None:
                 return None
     try:
         return msgspec.json.format(body.removeprefix(BOM_UTF8), indent=2).decode()
-    except (msgspec.DecodeError, UnicodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeError, RecursionError:
         return None
 
 

@@ -10,12 +10,12 @@ from dataclasses import KW_ONLY, dataclass
 from datetime import date
 from decimal import Decimal
 from hashlib import sha256
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from bothends.errors import ConfigError
 
-By: TypeAlias = "str | Callable[..., Any]"
+type By = str | Callable[..., Any]
 WAIT_QUEUE_PREFIX = "limit:"
 RUNNING_MAX = 10_000
 STUCK_S = 60.0
@@ -162,7 +162,7 @@ class AppliedLimit(NamedTuple):
 def limits_of(where: str, given: object) -> tuple[Limit, ...]:
     """Converts the value of a handler's ``limit`` option (None, a Limit or a list of them) to a tuple. Raises ConfigError for
     anything else."""
-    limits = given if isinstance(given, Sequence) and not isinstance(given, str) else () if given is None else (given,)
+    limits: Any = given if isinstance(given, Sequence) and not isinstance(given, str) else () if given is None else (given,)
     if not all(isinstance(limit, Limit) for limit in limits):
         raise ConfigError(f"{where}: limit={given!r:.80} is not a Limit or a list of Limits; write Limit('name', rate='100/s')")
     return tuple(limits)

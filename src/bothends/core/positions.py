@@ -8,9 +8,7 @@ are settled in any order, so the position must only move past records that are a
 from collections import deque
 from collections.abc import Hashable, Iterator, Mapping
 from operator import attrgetter, lt
-from typing import Generic, TypeVar
 
-P = TypeVar("P", bound=Hashable)
 _IN_FLIGHT, _NEXT = attrgetter("_in_flight"), attrgetter("next")
 
 UNSETTLED_MAX = 100_000
@@ -44,7 +42,7 @@ class PartitionOffsetTracker:
         increase within the partition."""
         if not offsets:
             return
-        if offsets[0] < self.next or not all(map(lt, offsets, offsets[1:])):
+        if offsets[0] < self.next or not all(map(lt, offsets, offsets[1:], strict=False)):
             raise ValueError(f"an offset from {offsets[0]} on was handed out before; the next one is at least {self.next}")
         self._in_flight.extend(offsets)
         self.next = offsets[-1] + 1
@@ -89,7 +87,7 @@ class PartitionOffsetTracker:
         self.next = offset
 
 
-class OffsetTracker(Generic[P]):
+class OffsetTracker[P: Hashable]:
     """Tracks all partitions of one member of a consumer group, and which of their positions are still to be stored."""
 
     def __init__(self, unsettled_max: int = UNSETTLED_MAX) -> None:

@@ -10,12 +10,11 @@ import re
 from base64 import b64decode
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Any, NamedTuple, TypeAlias, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from bothends.errors import ConfigError
 
-T = TypeVar("T")
-Rule: TypeAlias = str | re.Pattern[str] | Callable[[str, str], str]
+type Rule = str | re.Pattern[str] | Callable[[str, str], str]
 
 HIDDEN = "[redacted]"
 VERSION_HEADER = "bothends-version-"
@@ -146,7 +145,7 @@ class Redactor:
             text = re.sub(pattern, lambda match: quoted[match[0]], text)
         return self.text(text)
 
-    def shown(self, result: T) -> T:
+    def shown[T](self, result: T) -> T:
         """Redacts the fields ``error``, ``traceback``, ``body``, ``reply`` and ``headers`` of dicts and named tuples, at
         any depth. A ``Record`` stays as it is."""
         return cast("T", self._field("", result)) if self else result
@@ -234,7 +233,7 @@ def _values(body: bytes, *, any_size: bool = False) -> list[_JsonLeafValue] | No
     try:
         text = body.decode("utf-8-sig")
         parsed = json.loads(text, parse_int=str)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     values: list[_JsonLeafValue] = []
     enclosing_paths: list[tuple[str, ...]] = []

@@ -65,7 +65,7 @@ class JobSchedule:
             every, cron, timezone = (int(rest) * _SECOND, None, "UTC") if first == "every" else (None, rest, first)
             try:
                 joined._earlier = JobSchedule(self._name, every=every, cron=cron, timezone=timezone, missed=self._missed)
-            except (ConfigError, MissingExtra):
+            except ConfigError, MissingExtra:
                 joined._earlier = None
         return joined
 

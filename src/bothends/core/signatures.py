@@ -20,7 +20,7 @@ def check_function(what: str, function: object, *parameters: str, may_be_async: 
         raise ConfigError(f"{called} is `async def`, but is never awaited; write it with `def`")
     try:
         signature = inspect.signature(function, follow_wrapped=False)
-    except (ValueError, NameError):  # a built-in without a signature, or annotations that only a type checker can resolve
+    except ValueError, NameError:  # a built-in without a signature, or annotations that only a type checker can resolve
         return
     try:
         signature.bind(*parameters)

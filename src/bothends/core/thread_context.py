@@ -7,9 +7,9 @@ our threads are started on demand and live long, so they would keep one poll's d
 import sys
 from collections.abc import Callable
 from contextvars import Context
-from typing import Any, TypeAlias
+from typing import Any
 
-Suspension: TypeAlias = Callable[[Callable[[], None]], None]
+type Suspension = Callable[[Callable[[], None]], None]
 """What a generator yields when it needs no thread for a while. It is called with a callback, which it calls when the generator
 needs a thread again."""
 

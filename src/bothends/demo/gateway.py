@@ -98,7 +98,7 @@ class _FakePaymentApiHandler(BaseHTTPRequestHandler):
             amount = Decimal(json.loads(body)["amount"])
             if not amount.is_finite() or amount <= 0:
                 raise ValueError("not above zero")
-        except (ValueError, KeyError, TypeError, InvalidOperation):
+        except ValueError, KeyError, TypeError, InvalidOperation:
             self._answer(400, {"error": 'the body must be {"amount": "12.34"}, above zero'})
             return
         self._answer(*self.server.charge(key, amount))

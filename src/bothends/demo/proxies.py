@@ -75,8 +75,7 @@ class _ProxyConnectionEnd(asyncio.Protocol):
             if len(self.proxy.sides) > _CONNECTIONS_MAX:
                 self.transport.abort()
                 return
-            # Before Python 3.11.4, asyncio ignores a pause that is asked for in this method, and the first bytes would be lost.
-            asyncio.get_running_loop().call_soon(self.transport.pause_reading)
+            self.transport.pause_reading()
             self.proxy.lead(self)
         elif self.peer is None or self.peer.transport is None or self.peer.transport.is_closing():
             self.transport.abort()

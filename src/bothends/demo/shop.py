@@ -10,7 +10,7 @@ import json
 import sqlite3
 from collections.abc import Mapping
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from bothends.demo import money
 from bothends.demo.names import schema_of
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     import psycopg
 
 
-Connection: TypeAlias = "psycopg.Connection[Any] | sqlite3.Connection"
+type Connection = psycopg.Connection[Any] | sqlite3.Connection
 
 _EFFECTS = (
     "effects_log (seq {serial}, consumer text not null, event_id text not null, invoice text not null, key text not null)"

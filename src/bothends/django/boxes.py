@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 from datetime import datetime, timedelta
-from typing import Any, TypeVar, Unpack
+from typing import Any, Unpack
 
 from django.db import connections
 
@@ -13,8 +13,6 @@ from bothends.django.conf import configured, database_url, project_service
 from bothends.django.orm import HANDLER
 from bothends.errors import ConfigError, EffectNotAllowed
 from bothends.outbox import AddOptions
-
-T = TypeVar("T")
 
 
 def _connection(using: str | None) -> Any:
@@ -102,7 +100,7 @@ class DjangoInbox:
         """Stores a result as ``Inbox.set_result`` does, with its parameters. ``using`` is as in ``outbox.add``."""
         project_service().inbox.set_result(_connection(using), consumer, id=id, source=source, result=result)
 
-    def result(self, consumer: str, *, id: str, source: str = "", type: type[T], using: str | None = None) -> T:
+    def result[T](self, consumer: str, *, id: str, source: str = "", type: type[T], using: str | None = None) -> T:
         """Returns a result as ``Inbox.result`` does, with its parameters. ``using`` is as in ``outbox.add``."""
         return project_service().inbox.result(_connection(using), consumer, id=id, source=source, type=type)
 

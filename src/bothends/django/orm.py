@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from contextvars import ContextVar, copy_context
 from functools import partial
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 import msgspec
 from django.conf import settings
@@ -37,7 +37,6 @@ from bothends.stores.guard import Guard
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
-T = TypeVar("T")
 ORM: ContextVar[DjangoOrm] = ContextVar("bothends_django_orm")
 """The ``DjangoOrm`` of the current handler run."""
 HANDLER: ContextVar[object | None] = ContextVar("bothends_django_handler", default=None)
@@ -269,7 +268,7 @@ class DjangoOrm(OrmAdapter):
         faults = (cause for cause in within(error) if fault_of(cause) is DatabaseErrorKind.UNAVAILABLE)
         return self.in_worker and any(alias_of(fault) == self._alias for fault in faults)
 
-    def own(self, scope: HandlerScope, work: Callable[[AdminSteps], Steps[T]]) -> T:
+    def own[T](self, scope: HandlerScope, work: Callable[[AdminSteps], Steps[T]]) -> T:
         """Runs a step function on the tables of bothends that the project also reads through Django, such as task results."""
         result: T = scope.own(work(scope.runner.config.store.admin))
         return result
@@ -371,7 +370,7 @@ class DjangoOrm(OrmAdapter):
             if connection is not self._lent and not connection.in_atomic_block:
                 connection.close_if_unusable_or_obsolete()
                 # Django must test the connection before its next use, since a callback that fails is not called again.
-                connection.health_check_enabled = True  # type: ignore[attr-defined]
+                connection.health_check_enabled = True
                 stays = stays or connection.connection is not None
         return stays
 

@@ -11,13 +11,14 @@ from __future__ import annotations  # Django 6's Task and TaskResult are not gen
 import inspect
 import re
 import sys
+from annotationlib import Format
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from django.apps import apps
@@ -30,7 +31,6 @@ from bothends.errors import Transient, Undecodable
 from bothends.message import Message
 from bothends.telemetry import logs
 
-T = TypeVar("T")
 _PATCHES = re.compile(rb"\b(patch_all|monkey_patch)\(")
 _NOT_LOADED = (
     "no tasks.py and no URLconf has imported its module, and an import inside a function counts only in a worker that has "
@@ -105,11 +105,7 @@ def arg_names(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, An
 
 @lru_cache(maxsize=1024)
 def signature_of(function: Callable[..., Any]) -> inspect.Signature:
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format
-
-        return inspect.signature(function, annotation_format=Format.STRING)  # names may exist only for type checkers
-    return inspect.signature(function)
+    return inspect.signature(function, annotation_format=Format.STRING)  # names may exist only for type checkers
 
 
 def plain(value: Any) -> Any:
@@ -128,7 +124,7 @@ def plain(value: Any) -> Any:
     return value
 
 
-def loaded(path: str, kind: type[T]) -> T | None:
+def loaded[T](path: str, kind: type[T]) -> T | None:
     """Returns the task with this dotted path if its module is already imported, otherwise None. Imports nothing, and runs no
     ``__getattr__``."""
     module, _, name = path.rpartition(".")
@@ -136,7 +132,7 @@ def loaded(path: str, kind: type[T]) -> T | None:
     return candidate if issubclass(type(candidate), kind) else None
 
 
-def declared(path: str, kind: type[T]) -> T:
+def declared[T](path: str, kind: type[T]) -> T:
     """Returns the task with this dotted path, importing task modules as needed. Raises Transient if there is none, and passes
     on errors from the import of its app's ``tasks``."""
     app = apps.get_containing_app_config(path)

@@ -146,7 +146,8 @@ class TaskBackendOptions:
 
 def _merged(*layers: Mapping[str, Any]) -> TaskOptions:
     values = {option.name: layer[option.name] for layer in layers for option in fields(TaskOptions) if option.name in layer}
-    return TaskOptions(**values | {"ignore": tuple(values.get("ignore", ())), "limit": limits_of("TASKS", values.get("limit"))})
+    values.update(ignore=tuple(values.get("ignore", ())), limit=limits_of("TASKS", values.get("limit")))
+    return TaskOptions(**values)
 
 
 def _check(where: str, options: object, known: Mapping[str, tuple[type, ...]]) -> None:

@@ -9,7 +9,7 @@ from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 from django.conf import settings
 from django.db import connections, transaction
@@ -31,7 +31,6 @@ from bothends.stores.common.running import ActiveHandlerRun
 from bothends.stores.django_connections import dialect_of, in_transaction
 from bothends.stores.steps import Sql, Steps
 
-T = TypeVar("T")
 _STATUS = {
     "waiting": TaskResultStatus.READY,
     "succeeded": TaskResultStatus.SUCCESSFUL,
@@ -202,7 +201,7 @@ def _checked(id: object) -> str:
     return text
 
 
-def _run(work: Callable[[Store], Steps[T]]) -> T:
+def _run[T](work: Callable[[Store], Steps[T]]) -> T:
     return join(connections[configured().alias], lambda dialect: work(_store(dialect)), writes=False)
 
 

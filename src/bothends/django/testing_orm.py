@@ -11,7 +11,7 @@ import re
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
-from typing import Any, TypeVar
+from typing import Any
 
 from django.db import DatabaseError, connections, transaction
 
@@ -45,7 +45,6 @@ from bothends.testing.databases import Snapshot, snapshot
 from bothends.testing.environment import HarnessEnvironment
 from bothends.testing.relay_driver import take_events
 
-T = TypeVar("T")
 _SAVEPOINTS = re.compile(r"\s*(savepoint|release|rollback\s+to)\b", re.I)
 _ENDS = re.compile(r"\s*(commit|end|rollback|abort)\b", re.I)
 _CALLBACKS_MAX = 100_000
@@ -89,7 +88,7 @@ class DjangoTestConnectionOrm(DjangoOrm):
     def _keep_open(self) -> None:
         self._keeping_open.enter_context(kept_open(self._own.connection, self._guard.refuse))
 
-    def own(self, scope: HandlerScope, work: Callable[[AdminSteps], steps.Steps[T]]) -> T:
+    def own[T](self, scope: HandlerScope, work: Callable[[AdminSteps], steps.Steps[T]]) -> T:
         with _without_write_checks():
             admin = open_store(f"{dialect_of(self._own)}://", scope.runner.config.consumer.service.schema).admin
             return steps.run(work(admin), DjangoExecutor(self._own))
@@ -286,5 +285,5 @@ class DjangoServiceTestHarness(HarnessEnvironment):
                 may_join = database.run(tasks.is_parked_and_not_begun(database.store, call))
                 self._run(tasks.copy_progress(self._store.admin, source, id, progress, may_join=may_join))
 
-    def _run(self, steps: Steps[T]) -> T:
+    def _run[T](self, steps: Steps[T]) -> T:
         return run(steps, DjangoExecutor(self._own))

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from datetime import timedelta
 from functools import partial, wraps
 from hashlib import sha256
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from asgiref.sync import iscoroutinefunction
 from django.core.exceptions import PermissionDenied, RequestDataTooBig
@@ -23,12 +23,11 @@ from bothends.errors import ConfigError, HandlerEndedTransaction
 
 __all__ = ["idempotent"]
 
-View = TypeVar("View", bound=Callable[..., Any])
 _RUNNING = "_bothends_idempotent"
 _ASYNC = "Django has no async transactions, so idempotent() cannot wrap an async view or stream; write it with `def`"
 
 
-def idempotent(
+def idempotent[View: Callable[..., Any]](
     *,
     caller: Callable[[Any], Caller] | None = None,
     required: bool = True,

@@ -14,14 +14,13 @@ from dataclasses import dataclass
 from datetime import timedelta
 from hashlib import sha256
 from http import HTTPStatus
-from typing import Any, TypeVar
+from typing import Any
 from uuid import UUID, uuid4
 
 from bothends.core.content_hash import content_hash
 from bothends.errors import ConfigError, InProgress, InvalidEvent, NoResult, PayloadConflict
 from bothends.inbox import Inbox
 
-T = TypeVar("T")
 Caller = str | int | UUID
 
 KEY = "idempotency-key"
@@ -141,7 +140,7 @@ def disable_autobegin(begin: object, tx: Any) -> None:
         session.autobegin = False
 
 
-def start(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+def start[T](work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     """Starts a task and keeps it from being garbage collected."""
     task = asyncio.create_task(work)
     _tasks.add(task)
@@ -149,7 +148,7 @@ def start(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     return task
 
 
-async def outcome(task: asyncio.Task[T]) -> T:
+async def outcome[T](task: asyncio.Task[T]) -> T:
     """Awaits a task without cancelling it if the caller is cancelled. Unlike with ``asyncio.shield``, an error that the task
     raises afterwards is still logged."""
     await asyncio.wait([task])

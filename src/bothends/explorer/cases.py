@@ -5,11 +5,7 @@ from dataclasses import dataclass
 from types import ModuleType
 from typing import Any, overload
 
-from typing_extensions import TypeVar
-
 from bothends.errors import ConfigError
-
-C = TypeVar("C", bound=Callable[..., Sequence[object] | Awaitable[Sequence[object]]])
 
 CASE_MARK = "__bothends_case__"
 """The name of the attribute that the ``case`` decorator sets on a function."""
@@ -28,9 +24,9 @@ class CheckCase:
 
 
 @overload
-def case(fn: C, /) -> C: ...
+def case[C: Callable[..., Sequence[object] | Awaitable[Sequence[object]]]](fn: C, /) -> C: ...
 @overload
-def case(
+def case[C: Callable[..., Sequence[object] | Awaitable[Sequence[object]]]](
     *,
     invariant: Callable[[Any], object] | None = None,
     calls: Callable[[Any], object] | None = None,

@@ -103,7 +103,7 @@ def explore(
     Raises ConfigError for services that cannot be explored and for a wrong baseline, StoreUnavailable, and the errors of
     ``start``.
     """
-    if depth not in (1, 2) or budget < 3:
+    if budget < 3 or depth not in (1, 2):
         raise ConfigError(
             f"explore(depth={depth}, budget={budget}): the depth must be 1 or 2, and the budget must be at least 3 runs"
         )

@@ -19,7 +19,6 @@ from time import perf_counter  # which the simulation leaves alone
 from types import FrameType
 from typing import NamedTuple, TextIO
 
-from bothends.base.system.garbage import pausing_collector
 from bothends.core.display import escape_for_terminal
 from bothends.explorer.findings.stories import relative
 from bothends.testing.guard import SourceLocation, is_user_file
@@ -161,8 +160,7 @@ def shown_on(stream: TextIO, name: str) -> Iterator[None]:
     progress = CheckProgressDisplay(name, stream)
     going_on = threading.Lock()  # the simulation changes how an Event waits
     going_on.acquire()
-    with pausing_collector():
-        other_threads = set(sys._current_frames()) - {threading.get_ident()}
+    other_threads = set(sys._current_frames()) - {threading.get_ident()}
     thread = threading.Thread(target=_follow, args=(progress, going_on, other_threads), name="bothends-progress", daemon=True)
     thread.start()
     token = _shown.set(progress)
@@ -185,7 +183,6 @@ def _follow(progress: CheckProgressDisplay, going_on: threading.Lock, other_thre
             progress.add_sample(_sample_calls(other_threads))
 
 
-@pausing_collector()
 def _sample_calls(other_threads: set[int]) -> set[ProfilerSample]:
     """Samples what each thread is executing, except for ``other_threads``. No frame is kept, since that would keep the checked
     code's objects alive."""

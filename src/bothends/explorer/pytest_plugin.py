@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from itertools import count
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 __all__ = ["Survives", "survives_every_crash"]
 
-Survives: TypeAlias = "Callable[..., Report]"
+type Survives = "Callable[..., Report]"
 
 _STALE = "bothends: stale"
 """The name of the test property that lists a stale harm. Properties reach the terminal summary from other processes too."""

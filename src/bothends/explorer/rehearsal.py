@@ -22,7 +22,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from multiprocessing.connection import Connection, Pipe
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 from bothends.explorer.databases import abandon_scratch
 from bothends.explorer.files.functions import flush_open_files
@@ -34,8 +34,6 @@ from bothends.explorer.world.interrupts import ending_at_once
 from bothends.testing.guard import RefusedSideEffect, SideEffectKind
 from bothends.testing.kernel import seccomp
 from bothends.testing.kernel.guard import KERNEL, read_refusals
-
-T = TypeVar("T")
 
 STALL_S = 20.0
 """Seconds without a handler's end after which a rehearsal is taken to wait for a thread that the fork has left behind."""
@@ -67,7 +65,7 @@ class SandboxedPreRun:
         self._failure = "" if self._is_wanted else KERNEL.reason
         self._attempts: dict[RefusedSideEffect, None] = {}
 
-    def before(self, work: Callable[[], T]) -> T:
+    def before[T](self, work: Callable[[], T]) -> T:
         """Runs ``work`` in a sandboxed child process, then in this process, and returns the second result. Raises
         SandboxViolation instead of the second run if the sandbox refused something."""
         if not self._is_wanted:
@@ -123,7 +121,7 @@ def _rehearse(work: Callable[[], object], attempts: dict[RefusedSideEffect, None
         stack.enter_context(_keeping_offsets())
         flush_open_files()  # else both processes would write what their buffers hold
         parent = os.getpid()
-        with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # of threads, since Python 3.12
+        with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # about a fork with threads
             child = os.fork()
         if child == 0:
             _run_child(work, parent, pipe, sender)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from importlib import import_module
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from bothends.admin.hooks import StatusHooks
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from bothends.stores.steps import Steps
 
 
-_Threads: TypeAlias = "dict[str, DeliveryVerifier | SagaDeadlineThread]"
+type _Threads = dict[str, DeliveryVerifier | SagaDeadlineThread]
 _SAGA_TRANSACTION_S = 0.2
 _IMPORTED_AT_START = (
     "features.first_release.carry_over",

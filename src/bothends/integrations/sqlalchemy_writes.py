@@ -20,7 +20,7 @@ from contextvars import ContextVar
 from functools import wraps
 from importlib.util import find_spec
 from traceback import walk_stack
-from typing import Any, TypeAlias
+from typing import Any
 
 from sqlalchemy import Connection, Engine, event
 from sqlalchemy.orm import InstanceState, Session, SessionTransaction
@@ -32,7 +32,7 @@ from bothends.integrations.calling_line import SourceLine, find_calling_line, pa
 from bothends.stores.guard import Guard
 from bothends.stores.sqlalchemy_statements import has_written, is_in_transaction
 
-_Owner: TypeAlias = "asyncio.Task[Any] | Future[Any] | threading.Thread"
+type _Owner = asyncio.Task[Any] | Future[Any] | threading.Thread
 
 _ASYNC_EXCEPTION: ContextVar[BaseException | None] = ContextVar("bothends_async_exception", default=None)
 """The exception that is ending an ``async with`` block. SQLAlchemy closes in another task, where ``sys.exception`` is None."""

@@ -257,7 +257,7 @@ def _die_with(parent: int) -> None:
     try:
         libc = ctypes.CDLL(None, use_errno=True)
         libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         pass  # not Linux
     if os.getppid() != parent:
         os._exit(ORPHANED)

@@ -105,7 +105,7 @@ def _delivered(record: BatchHandled) -> Iterator[tuple[Series, Sequence[float]]]
         elif delivery.message is not None and delivery.message.time:
             try:
                 seconds = max(0.0, now - datetime.fromisoformat(delivery.message.time).timestamp())
-            except (ValueError, OverflowError, OSError):
+            except ValueError, OverflowError, OSError:
                 continue  # any producer may have written the time
             latencies[bisect_left(BUCKETS_S, seconds)] += 1
             latencies[-1] += seconds

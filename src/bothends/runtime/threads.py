@@ -5,14 +5,13 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TypeAlias
 
 from bothends.core.error_texts import quote_error
 from bothends.core.thread_context import Suspension, empty_context
 from bothends.errors import ConfigError, PositionLost
 from bothends.telemetry import logs, sentry
 
-Run: TypeAlias = Callable[[threading.Event, threading.Event], Iterator[Suspension] | None]
+type Run = Callable[[threading.Event, threading.Event], Iterator[Suspension] | None]
 
 _log = logs.get("threads")
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Literal, cast, overload
 
 from bothends.base.codecs.confluent import format_of
 from bothends.base.codecs.foreign import ForeignJson
@@ -74,9 +74,6 @@ __all__ = [
     "name_of",
 ]
 
-E = TypeVar("E")
-F = TypeVar("F", bound=Callable[..., object])
-R = TypeVar("R")
 
 PUBLISH_RETRY = Retry(attempts=10, then="hold")
 """The outbox's default retry policy for events that the broker refuses."""
@@ -195,7 +192,7 @@ class Consumer:
         return tuple({topic_of(handler.event, self.service.name): None for handler in self.handlers.values()})
 
     @overload
-    def handle(
+    def handle[E](
         self,
         event: type[E],
         *,
@@ -205,10 +202,10 @@ class Consumer:
         limit: Limit | Sequence[Limit] | None = None,
     ) -> HandlerDecorator[E]: ...
     @overload
-    def handle(
+    def handle[E](
         self, event: type[E], *, batch: Literal[True], limit: Limit | Sequence[Limit] | None = None
     ) -> BatchHandlerDecorator[E]: ...
-    def handle(
+    def handle[E](
         self,
         event: type[E],
         *,
@@ -254,7 +251,7 @@ class Consumer:
         limits = limits_of(f"consumer {self.name}", limit)
         return (BatchHandlerDecorator if batch else HandlerDecorator)(self, event, effects, batch, pipeline, limits)
 
-    def on_dead(self, event: type[object]) -> Callable[[F], F]:
+    def on_dead[F: Callable[..., object]](self, event: type[object]) -> Callable[[F], F]:
         """Registers a function ``(event, ctx, failure)`` that runs when a message of this event type becomes a dead letter
         because its handler failed.
 
@@ -543,7 +540,7 @@ class Service:
         self.inbox.alias(name, *consumer.aliases)
         return consumer
 
-    def ask(
+    def ask[R](
         self,
         command: object,
         *,
@@ -591,7 +588,7 @@ class Service:
         )
         return cast("R", self.caller.ask(request))
 
-    async def ask_async(
+    async def ask_async[R](
         self,
         command: object,
         *,
@@ -676,7 +673,7 @@ class Service:
         consumer.schedule = schedule
         return JobDecorator(consumer, JobRun, effects)
 
-    def saga(
+    def saga[E](
         self,
         name: str,
         *,

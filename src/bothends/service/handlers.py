@@ -6,7 +6,7 @@ import functools
 import inspect
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, get_origin, overload
+from typing import TYPE_CHECKING, Any, Protocol, get_origin, overload
 
 from bothends.base.events import EventType, describe
 from bothends.compat.sync_wrappers import runs_coroutines
@@ -21,12 +21,7 @@ if TYPE_CHECKING:
     from bothends.core.consuming import FailureDecision
     from bothends.stores import Store
 
-    B = TypeVar("B", bound="BatchContext[Any] | AsyncBatchContext[Any]")
-    C = TypeVar("C", bound="Context[Any] | AsyncContext[Any]")
 
-
-E = TypeVar("E")
-R = TypeVar("R")
 TASK_TIMEOUT_S = 300.0
 """The default ``timeout_s`` of Django's tasks."""
 
@@ -144,7 +139,7 @@ class _HandlerOwnerProtocol(Protocol):
     def _register(self, handler: Handler) -> None: ...
 
 
-class HandlerDecorator(Generic[E]):
+class HandlerDecorator[E]:
     """The decorator that ``consumer.handle(Event)`` returns. It returns the function unchanged, so a unit test can call it."""
 
     def __init__(
@@ -166,9 +161,9 @@ class HandlerDecorator(Generic[E]):
     if TYPE_CHECKING:
 
         @overload
-        def __call__(self, fn: Callable[[E, C], R], /) -> Callable[[E, C], R]: ...
+        def __call__[C: Context[Any] | AsyncContext[Any], R](self, fn: Callable[[E, C], R], /) -> Callable[[E, C], R]: ...
         @overload
-        def __call__(self, fn: Callable[[E], R], /) -> Callable[[E], R]: ...
+        def __call__[R](self, fn: Callable[[E], R], /) -> Callable[[E], R]: ...
 
     def __call__(self, fn: Callable[..., Any], /) -> Callable[..., Any]:
         all_parameters = inspect.signature(fn).parameters.values()
@@ -198,15 +193,17 @@ class HandlerDecorator(Generic[E]):
         return fn
 
 
-class BatchHandlerDecorator(HandlerDecorator[E]):
+class BatchHandlerDecorator[E](HandlerDecorator[E]):
     """The decorator that ``consumer.handle(Event, batch=True)`` returns."""
 
     if TYPE_CHECKING:
 
         @overload  # type: ignore[override]
-        def __call__(self, fn: Callable[[list[E], B], R], /) -> Callable[[list[E], B], R]: ...
+        def __call__[B: BatchContext[Any] | AsyncBatchContext[Any], R](
+            self, fn: Callable[[list[E], B], R], /
+        ) -> Callable[[list[E], B], R]: ...
         @overload
-        def __call__(self, fn: Callable[[list[E]], R], /) -> Callable[[list[E]], R]: ...
+        def __call__[R](self, fn: Callable[[list[E]], R], /) -> Callable[[list[E]], R]: ...
         def __call__(self, fn: Callable[..., Any], /) -> Callable[..., Any]: ...
 
 
@@ -216,9 +213,11 @@ class JobDecorator(HandlerDecorator[JobRun]):
     if TYPE_CHECKING:
 
         @overload
-        def __call__(self, fn: Callable[[JobRun, C], R], /) -> Callable[[JobRun, C], R]: ...
+        def __call__[C: Context[Any] | AsyncContext[Any], R](
+            self, fn: Callable[[JobRun, C], R], /
+        ) -> Callable[[JobRun, C], R]: ...
         @overload
-        def __call__(self, fn: Callable[[JobRun], R], /) -> Callable[[JobRun], R]: ...
+        def __call__[R](self, fn: Callable[[JobRun], R], /) -> Callable[[JobRun], R]: ...
         @overload
-        def __call__(self, fn: Callable[[], R], /) -> Callable[[], R]: ...
+        def __call__[R](self, fn: Callable[[], R], /) -> Callable[[], R]: ...
         def __call__(self, fn: Callable[..., Any], /) -> Callable[..., Any]: ...

@@ -6,12 +6,12 @@ import inspect
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, asynccontextmanager
 from contextvars import copy_context
-from typing import Any, TypeAlias
+from typing import Any
 
 from bothends.errors import ConfigError
 from bothends.service.handlers import name_of
 
-Lifespan: TypeAlias = Callable[[], AbstractAsyncContextManager[Any] | AbstractContextManager[Any]]
+type Lifespan = Callable[[], AbstractAsyncContextManager[Any] | AbstractContextManager[Any]]
 
 
 def call_lifespan(lifespan: Lifespan, *, in_thread: bool = False) -> AbstractAsyncContextManager[Any]:

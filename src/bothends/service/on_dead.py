@@ -5,13 +5,11 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from bothends.base.events import describe
 from bothends.errors import ConfigError
 from bothends.service.handlers import Handler, is_async_handler, is_required, name_of, refuse_uncallable
-
-F = TypeVar("F", bound=Callable[..., object])
 
 _ARGUMENTS_MAX = 3
 
@@ -41,7 +39,7 @@ class _OnDeadConsumerProtocol(Protocol):
     def name(self) -> str: ...
 
 
-def build_on_dead_decorator(consumer: _OnDeadConsumerProtocol, event: object) -> Callable[[F], F]:
+def build_on_dead_decorator[F: Callable[..., object]](consumer: _OnDeadConsumerProtocol, event: object) -> Callable[[F], F]:
     """Returns the decorator of ``Consumer.on_dead``."""
     if not isinstance(event, type):
         named = getattr(event, "__qualname__", repr(event))

@@ -59,7 +59,7 @@ def check_sequence(consumer: ValidatedConsumerProtocol, handler: Handler, servic
     patience: object = consumer.gap_patience
     if not isinstance(patience, timedelta):
         raise ConfigError(f"consumer {name}: gap_patience={patience!r} is not a duration; write timedelta(minutes=15)")
-    if consumer.gap not in ("wait", "pass", "dead") or not timedelta(0) < patience <= GAP_PATIENCE_MAX:
+    if not timedelta(0) < patience <= GAP_PATIENCE_MAX or consumer.gap not in ("wait", "pass", "dead"):
         raise ConfigError(
             f"consumer {name}: gap must be 'wait', 'pass' or 'dead', and gap_patience must be above 0 and at most 7 days"
         )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Unpack
 
 from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.base.contexts import AsyncBatchContext, AsyncContext, BatchContext, Context, refuse_in_replayable
@@ -18,9 +18,6 @@ from bothends.stores.steps import Steps
 
 if TYPE_CHECKING:
     from bothends.outbox import AsyncTransaction, SyncTransaction
-
-
-T = TypeVar("T")
 
 
 class Timers:
@@ -125,7 +122,7 @@ class Timers:
             return tx._scope.extension("timers").cancel_timer(name, self._outbox.source)
         return cancel_on(self, tx, name)
 
-    def _join(self, tx: object, call: str, work: Callable[[TimerSteps], Steps[T]]) -> Any:
+    def _join[T](self, tx: object, call: str, work: Callable[[TimerSteps], Steps[T]]) -> Any:
         """Runs the step function ``work`` in the transaction of ``tx``. Returns its result, or a coroutine for an asynchronous
         handle."""
         schema = self._outbox.schema

@@ -18,7 +18,7 @@ import sys
 from collections.abc import Callable
 from contextlib import AsyncContextDecorator, ContextDecorator
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from bothends.base.config.urls import mask_and_locate
 from bothends.core.error_texts import attribute_of
@@ -33,9 +33,8 @@ if TYPE_CHECKING:
     import sqlalchemy
 
 _UNKNOWN = SqlResult([], -1)
-T = TypeVar("T")
 Dialect = Literal["postgresql", "sqlite"]
-Work = Callable[[Dialect], Steps[T]]
+type Work[T] = Callable[[Dialect], Steps[T]]
 
 
 @lru_cache(maxsize=1)
@@ -244,7 +243,7 @@ def handle_of(tx: object, *, asynchronous: bool, box: str = "outbox", method: st
     return handle
 
 
-def join(tx: Any, work: Work[T], *, writes: bool = True) -> T:
+def join[T](tx: Any, work: Work[T], *, writes: bool = True) -> T:
     """Runs the step function ``work`` in the transaction of ``tx``, a synchronous session or connection (not a handler's
     context). With ``writes``, a transaction must be open. Raises NoTransaction, UnsafeSavepoint or ConfigError."""
     name = handle_of(tx, asynchronous=False).name
@@ -287,7 +286,7 @@ def send_on_psycopg(connection: Any, statement: Sql) -> None:
         PsycopgExecutor(connection).execute(statement)
 
 
-async def join_async(tx: Any, work: Work[T], *, writes: bool = True) -> T:
+async def join_async[T](tx: Any, work: Work[T], *, writes: bool = True) -> T:
     """Runs the step function ``work`` in the transaction of an asynchronous session or connection. See ``join``."""
     name = handle_of(tx, asynchronous=True).name
     if name == "psycopg":
@@ -312,7 +311,7 @@ async def join_async(tx: Any, work: Work[T], *, writes: bool = True) -> T:
     return await session.run_sync(_join_session, work, writes)  # type: ignore[no-any-return]
 
 
-def _join_session(session: Any, work: Work[T], writes: bool) -> T:
+def _join_session[T](session: Any, work: Work[T], writes: bool) -> T:
     """Flushes an SQLAlchemy session, and runs ``work`` on the session's connection."""
     from sqlalchemy.exc import UnboundExecutionError
 
@@ -340,7 +339,7 @@ def _several_databases(problem: str) -> ConfigError:
     )
 
 
-def _join_sqlalchemy(connection: sqlalchemy.Connection, work: Work[T], writes: bool) -> T:
+def _join_sqlalchemy[T](connection: sqlalchemy.Connection, work: Work[T], writes: bool) -> T:
     dialect = connection.dialect
     if dialect.driver not in _DRIVERS:
         raise TypeError(

@@ -83,6 +83,6 @@ def parsed(name: str, value: str, now_s: float) -> TimestampedMetaRow | None:
     try:
         fields = json.loads(text)
         msgspec.convert(fields, _FIELDS.get(meta.prefix_of(name), list))
-    except (ValueError, msgspec.ValidationError, RecursionError):
+    except ValueError, msgspec.ValidationError, RecursionError:
         return None
     return None if (at_s := unix_of(at)) is None else TimestampedMetaRow(name, fields, at_s, max(0.0, now_s - at_s))

@@ -41,7 +41,7 @@ def name_in(type: str, stored: str | bytes | memoryview | None) -> str:
         if isinstance(stored, str):
             return name_from(type, unpack_attributes(stored).get("subject"))
         return name_from(type, dict(unpack_headers(bytes(stored))).get(_HEADER, b"").decode())
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         return type
 
 

@@ -183,7 +183,7 @@ def parsed(value: str, kind: Any) -> Any:
     """Decodes the JSON text ``value`` as the type ``kind``. Returns None if it is invalid or does not match."""
     try:
         return msgspec.convert(json.loads(value), kind)
-    except (ValueError, msgspec.ValidationError, RecursionError):
+    except ValueError, msgspec.ValidationError, RecursionError:
         return None
 
 

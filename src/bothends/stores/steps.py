@@ -12,10 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
 from functools import lru_cache, partial
-from typing import Any, NamedTuple, Protocol, TypeVar, runtime_checkable
-
-C = TypeVar("C")
-T = TypeVar("T")
+from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 
 class Sql(NamedTuple):
@@ -35,8 +32,8 @@ class SqlResult(NamedTuple):
     """The command tag (PostgreSQL), for instance ``COMMIT``."""
 
 
-Steps = Generator[Sql, SqlResult, T]
-Calls = Generator[Callable[[], Any], Any, T]
+type Steps[T] = Generator[Sql, SqlResult, T]
+type Calls[T] = Generator[Callable[[], Any], Any, T]
 """A generator that yields functions to call, and is sent their results. An asynchronous caller awaits each result first."""
 
 
@@ -61,16 +58,16 @@ class AsyncSqlExecutor(Protocol):
 class StepFunctionRunner(Protocol):
     """A function that runs a step function on a connection that was chosen earlier, and returns its value."""
 
-    def __call__(self, steps: Steps[T], /) -> T: ...
+    def __call__[T](self, steps: Steps[T], /) -> T: ...
 
 
-def run(steps: Steps[T], executor: SqlExecutor) -> T:
+def run[T](steps: Steps[T], executor: SqlExecutor) -> T:
     """Runs a step function: executes each SQL statement that it yields on ``executor``, and returns its value. A driver's error
     is thrown into the generator, which may handle it."""
     return drive(steps, executor.execute)
 
 
-def begin(steps: Steps[T], executor: SqlExecutor) -> Callable[[], T]:
+def begin[T](steps: Steps[T], executor: SqlExecutor) -> Callable[[], T]:
     """Starts a step function, and returns a function that finishes it and returns its value. The first statement is sent now if
     the executor is a ``PrefetchingExecutor``; everything else runs when the returned function is called, which must happen
     once. ``steps`` must have at least one statement."""
@@ -79,7 +76,7 @@ def begin(steps: Steps[T], executor: SqlExecutor) -> Callable[[], T]:
     return partial(_go_on, steps, executor.ask(next(steps)), executor)
 
 
-def _go_on(steps: Steps[T], answer: Callable[[], SqlResult], executor: SqlExecutor) -> T:
+def _go_on[T](steps: Steps[T], answer: Callable[[], SqlResult], executor: SqlExecutor) -> T:
     """Finishes a step function whose first statement was sent ahead. ``answer`` waits for that statement's result."""
     try:
         while True:
@@ -95,13 +92,13 @@ def _go_on(steps: Steps[T], answer: Callable[[], SqlResult], executor: SqlExecut
         return done.value  # type: ignore[no-any-return]
 
 
-def run_async(steps: Steps[T], executor: AsyncSqlExecutor) -> Coroutine[Any, Any, T]:
+def run_async[T](steps: Steps[T], executor: AsyncSqlExecutor) -> Coroutine[Any, Any, T]:
     """Runs a step function on an asynchronous executor, and returns its value. A driver's error is thrown into the generator,
     as in ``run``."""
     return drive_async(steps, executor.execute)
 
 
-def drive(asking: Generator[C, Any, T], perform: Callable[[C], Any]) -> T:
+def drive[C, T](asking: Generator[C, Any, T], perform: Callable[[C], Any]) -> T:
     """Runs a generator to its end: calls ``perform`` with everything that it yields, and sends back the result. An exception
     of ``perform`` is thrown into the generator, which may handle it and go on."""
     try:
@@ -119,7 +116,7 @@ def drive(asking: Generator[C, Any, T], perform: Callable[[C], Any]) -> T:
         return done.value  # type: ignore[no-any-return]
 
 
-async def drive_async(asking: Generator[C, Any, T], perform: Callable[[C], Awaitable[Any]]) -> T:
+async def drive_async[C, T](asking: Generator[C, Any, T], perform: Callable[[C], Awaitable[Any]]) -> T:
     """Runs a generator to its end: awaits ``perform`` with everything that it yields, and sends back the result. An exception
     of ``perform``, even a cancellation, is thrown into the generator."""
     try:

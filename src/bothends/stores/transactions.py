@@ -5,17 +5,15 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from bothends.stores.connection import Connection
 from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.steps import Steps, run
 
-T = TypeVar("T")
 _TRIES = 8
 
 
-def in_transaction(connection: Connection, make: Callable[[], Steps[T]]) -> T:
+def in_transaction[T](connection: Connection, make: Callable[[], Steps[T]]) -> T:
     """Runs the step function that ``make()`` returns in a transaction of its own, and commits. After a deadlock or another
     conflict it tries again, at most 8 times in all."""
     for n in range(_TRIES):

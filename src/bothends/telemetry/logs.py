@@ -222,7 +222,7 @@ def _writes_to_console(handler: logging.Handler) -> bool:
     stream: Any = getattr(console, "file", None) or getattr(handler, "stream", None)
     try:
         return stream in (sys.stdout, sys.stderr) or any(os.path.sameopenfile(stream.fileno(), fd) for fd in (1, 2))
-    except (AttributeError, OSError, ValueError):  # it has no open file
+    except AttributeError, OSError, ValueError:  # it has no open file
         return False
 
 

@@ -8,7 +8,7 @@ import uuid
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from bothends.errors import MissingExtra
 from bothends.stores import Store, open_store
@@ -23,11 +23,10 @@ if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
     from sqlalchemy.orm import Session
 
-T = TypeVar("T")
 ROWS_MAX = 100_000
 """Largest number of rows of one table that are compared."""
 
-Snapshot: TypeAlias = Mapping[str, Counter[tuple[str, ...]]]
+type Snapshot = Mapping[str, Counter[tuple[str, ...]]]
 """Rows by table name, each as text, with the number of equal rows."""
 
 _SHOWN_MAX = 5
@@ -121,7 +120,7 @@ class HarnessDatabase:
         finally:
             connection.rollback()
 
-    def run(self, steps: Steps[T]) -> T:
+    def run[T](self, steps: Steps[T]) -> T:
         """Runs ``steps`` on the harness's own connection, with each statement committed by itself."""
         return run(steps, self.open_connection())
 

@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from types import FrameType
-from typing import Any, NoReturn, TypeAlias
+from typing import Any, NoReturn
 from urllib.parse import unquote, urlsplit
 from weakref import WeakSet
 
@@ -39,7 +39,7 @@ _JOIN_S = 1.0
 _NUMBER = re.compile(r"(?<=^Thread)-\d+")
 """The part of a thread's name that differs from run to run."""
 WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_APPEND
-_Spawned: TypeAlias = "threading.Thread | asyncio.Task[Any] | AbortableThreadJob"
+type _Spawned = threading.Thread | asyncio.Task[Any] | AbortableThreadJob
 
 
 class OutsideRefused(ConnectionError):

@@ -7,9 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Mapping, Sequence
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, NamedTuple, Self, TypeAlias
-
-from typing_extensions import TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from bothends.base.codecs.casts import DROPPED, event_of
 from bothends.base.codecs.cloudevents import from_record
@@ -32,18 +30,17 @@ if TYPE_CHECKING:
 
 __all__ = ["Dead", "Harness"]
 
-D = TypeVar("D", default=Any)
 ROUNDS_MAX = 200
 """Largest number of rounds in one ``settle``. Each event that is caused by another, and each retry, takes one round."""
 _LIMITED_ROUNDS_MAX = 50_000
 """The number of extra rounds allowed while messages wait for a limit or an unavailable system, since a round may then handle
 only one message."""
 
-WorkItem: TypeAlias = "tuple[HarnessConsumerDriver, Commands[None]]"
-WorkItems: TypeAlias = Generator[WorkItem, None, list[str]]
+type WorkItem = tuple[HarnessConsumerDriver, Commands[None]]
+type WorkItems = Generator[WorkItem, None, list[str]]
 """A generator of work items, each of which the caller must run before it asks for the next. It returns the names of the
 consumers that had work."""
-Delivered: TypeAlias = list[tuple[HarnessConsumerDriver, list[Record]]]
+type Delivered = list[tuple[HarnessConsumerDriver, list[Record]]]
 
 
 class Harness:
@@ -150,7 +147,7 @@ class Harness:
         ``session``."""
         return self._stage.database_of(service).connection
 
-    def published(self, event: type[D]) -> list[D]:
+    def published[D](self, event: type[D]) -> list[D]:
         """Returns every event of this type that is in the topics, in order of publication within each topic."""
         declared = describe(event)
         events: list[Any] = []
@@ -212,7 +209,7 @@ def _urls(names: list[str], database: str | Mapping[str, str] | None) -> dict[st
     return dict.fromkeys(names, database if database is not None else memory_url())
 
 
-def settling(stage: HarnessEnvironment, *, deliver_twice: bool) -> Generator[WorkItem, None, None]:
+def settling(stage: HarnessEnvironment, *, deliver_twice: bool) -> Generator[WorkItem]:
     """Yields work items until no event and no retry is pending. The caller must run each item before it asks for the next.
     Raises AssertionError if the flow does not end, or if a second delivery changes anything."""
     stage.refuse_open_writers()
@@ -224,7 +221,7 @@ def settling(stage: HarnessEnvironment, *, deliver_twice: bool) -> Generator[Wor
         yield from _again(stage, delivered)
 
 
-def _run_until_idle(stage: HarnessEnvironment, delivered: Delivered) -> Generator[WorkItem, None, None]:
+def _run_until_idle(stage: HarnessEnvironment, delivered: Delivered) -> Generator[WorkItem]:
     moved: list[str] = []
     rounds = {False: 0, True: 0}
     while rounds[False] < ROUNDS_MAX and rounds[True] < _LIMITED_ROUNDS_MAX:
@@ -301,7 +298,7 @@ def _left(stage: HarnessEnvironment) -> _ObservedTestResults:
     )
 
 
-def _again(stage: HarnessEnvironment, delivered: Delivered) -> Generator[WorkItem, None, None]:
+def _again(stage: HarnessEnvironment, delivered: Delivered) -> Generator[WorkItem]:
     """Delivers every record a second time, and raises AssertionError if that changes any table, topic or the dead letters."""
     once = _left(stage)
     for intake, records in list(delivered):

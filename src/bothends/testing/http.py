@@ -16,7 +16,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from email.parser import BytesParser
-from typing import Any, TypeAlias
+from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
 from bothends.errors import ConfigError
@@ -34,7 +34,7 @@ from bothends.testing.stand_ins import (
 
 __all__ = ["Answer", "FakeHttpServer", "answering", "http_answered"]
 
-Find: TypeAlias = Callable[[str, int], "FakeHttpServer | None"]
+type Find = Callable[[str, int], FakeHttpServer | None]
 """A function that returns the stand-in for a host and a port, or None."""
 _KEY = re.compile("idempoten(cy|t|ce)|^paypal-request-id$|dedup(lication)?_?(key|id)", re.IGNORECASE)
 _OVERWRITING = frozenset({"PUT", "DELETE"})
@@ -126,7 +126,7 @@ def answering(url: str, app: Callable[[str, str, Mapping[str, str], bytes], Answ
 
 class _LazyResponseStream(io.BytesIO):
     """A response stream that calls the stand-in only when the status line is read. An injected crash any earlier would leave a
-    half-initialised ``HTTPResponse``, whose finalizer prints a traceback on Python 3.13 and later."""
+    half-initialised ``HTTPResponse``, whose finalizer prints a traceback."""
 
     def __init__(self, ask: Callable[[], Answer]) -> None:
         super().__init__()

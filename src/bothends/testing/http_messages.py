@@ -3,11 +3,10 @@
 import http.client
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TypeAlias
 
 from bothends.errors import ConfigError
 
-Answer: TypeAlias = tuple[int, bytes] | tuple[int, bytes, Mapping[str, str]]
+type Answer = tuple[int, bytes] | tuple[int, bytes, Mapping[str, str]]
 """A stand-in's HTTP response: status, body and, optionally, headers."""
 _HEADER = re.compile(r"[\w!#$%&'*+.^`|~-]+: [\t -~\xa0-\xff]*", re.ASCII)
 _FRAMING = ("content-length", "transfer-encoding", "connection")

@@ -14,11 +14,9 @@ import pickle
 import re
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 
 from bothends.errors import ConfigError
-
-P = TypeVar("P")
 
 KEY_NAMES = ("idempotency_key", "request_id", "key")
 """Parameters that can carry an idempotency key if ``key=`` names none. A parameter called ``key`` may also be a record's or a
@@ -177,7 +175,7 @@ class CallRecordingProxy:
     ) -> RecordedExternalCall:
         try:
             bound = dict(inspect.signature(method).bind(*arguments, **options).arguments)
-        except (TypeError, ValueError):  # wrong arguments: the port itself raises the error
+        except TypeError, ValueError:  # wrong arguments: the port itself raises the error
             bound = {str(n): value for n, value in enumerate(arguments)} | options
         names = (self._key,) if self._key else KEY_NAMES
         key_parameter = next((name for name in names if bound.get(name) is not None), None)
@@ -254,7 +252,7 @@ def _classify_method(verb: str, port: str, method: str) -> tuple[DuplicateCallCo
     return DuplicateCallCountMode.EACH, None
 
 
-def recorded(port: P, *, name: str | None = None, key: str | None = None, reads: Iterable[str] = ()) -> P:
+def recorded[P](port: P, *, name: str | None = None, key: str | None = None, reads: Iterable[str] = ()) -> P:
     """Returns ``port`` with its calls recorded while the explorer runs. ``port`` may also be a function.
 
     ``key`` names the parameter that carries the idempotency key. By default that is ``idempotency_key`` or ``request_id``.

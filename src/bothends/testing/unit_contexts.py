@@ -15,8 +15,6 @@ from contextlib import asynccontextmanager, contextmanager
 from datetime import UTC, datetime, timedelta
 from typing import Any, Literal, overload
 
-from typing_extensions import TypeVar
-
 from bothends.base.codecs.outbox_rows import outbox_row, reply_row
 from bothends.base.codecs.stored_values import decode_stored, encode_call_result, stored_type, with_mark
 from bothends.base.contexts import (
@@ -37,7 +35,6 @@ from bothends.inbox import BoolRejectingCoroutine
 from bothends.message import Message
 
 _NEVER = (math.inf, math.inf)
-D = TypeVar("D", default=Any)
 
 SOURCE = "unit-test"
 CONSUMER = "unit-test.handler"
@@ -326,7 +323,7 @@ class _AsyncBatchContextRecorder(_BatchContextRecorder):
     is_async = True
 
 
-class RecordingBatchContext(TimerRecordingMixin, BatchContext[D]):
+class RecordingBatchContext[D = Any](TimerRecordingMixin, BatchContext[D]):
     """A ``BatchContext`` that records the handler's events in ``emitted``."""
 
     emitted: list[object]
@@ -337,7 +334,7 @@ class RecordingBatchContext(TimerRecordingMixin, BatchContext[D]):
         self.emitted = recorder.emitted
 
 
-class AsyncRecordingBatchContext(TimerRecordingMixin, AsyncBatchContext[D]):
+class AsyncRecordingBatchContext[D = Any](TimerRecordingMixin, AsyncBatchContext[D]):
     """``RecordingBatchContext`` for coroutines."""
 
     emitted: list[object]
@@ -348,7 +345,7 @@ class AsyncRecordingBatchContext(TimerRecordingMixin, AsyncBatchContext[D]):
         self.emitted = recorder.emitted
 
 
-class RecordingContext(TimerRecordingMixin, Context[D]):
+class RecordingContext[D = Any](TimerRecordingMixin, Context[D]):
     """A ``Context`` that records the handler's requests: events in ``emitted``, and the results (or exceptions) of ``once``
     by name in ``effects``. ``replies`` has the answer that it gave, if any."""
 
@@ -364,7 +361,7 @@ class RecordingContext(TimerRecordingMixin, Context[D]):
         self.replies = recorder.replies
 
 
-class AsyncRecordingContext(TimerRecordingMixin, AsyncContext[D]):
+class AsyncRecordingContext[D = Any](TimerRecordingMixin, AsyncContext[D]):
     """``RecordingContext`` for coroutines."""
 
     emitted: list[object]
@@ -384,7 +381,7 @@ def context(
     *, attempt: int = 1, message: Message | None = None, effects: dict[str, object] | None = None, resources: Any = None
 ) -> RecordingContext[Any]: ...
 @overload
-def context(
+def context[D](
     db: D, *, attempt: int = 1, message: Message | None = None, effects: dict[str, object] | None = None, resources: Any = None
 ) -> RecordingContext[D]: ...
 def context(
@@ -413,7 +410,7 @@ def async_context(
     *, attempt: int = 1, message: Message | None = None, effects: dict[str, object] | None = None, resources: Any = None
 ) -> AsyncRecordingContext[Any]: ...
 @overload
-def async_context(
+def async_context[D](
     db: D, *, attempt: int = 1, message: Message | None = None, effects: dict[str, object] | None = None, resources: Any = None
 ) -> AsyncRecordingContext[D]: ...
 def async_context(
@@ -435,7 +432,7 @@ def batch_context(
     *, events: Sequence[object], attempt: int = 1, messages: Sequence[Message] | None = None, resources: Any = None
 ) -> RecordingBatchContext[Any]: ...
 @overload
-def batch_context(
+def batch_context[D](
     db: D, *, events: Sequence[object], attempt: int = 1, messages: Sequence[Message] | None = None, resources: Any = None
 ) -> RecordingBatchContext[D]: ...
 def batch_context(
@@ -458,7 +455,7 @@ def async_batch_context(
     *, events: Sequence[object], attempt: int = 1, messages: Sequence[Message] | None = None, resources: Any = None
 ) -> AsyncRecordingBatchContext[Any]: ...
 @overload
-def async_batch_context(
+def async_batch_context[D](
     db: D, *, events: Sequence[object], attempt: int = 1, messages: Sequence[Message] | None = None, resources: Any = None
 ) -> AsyncRecordingBatchContext[D]: ...
 def async_batch_context(

@@ -31,7 +31,7 @@ class User:
     role: Literal["viewer", "operator"] = "viewer"
 
     def __post_init__(self) -> None:
-        if self.role not in ("viewer", "operator") or not 0 < len(self.name) <= 200:
+        if not 0 < len(self.name) <= 200 or self.role not in ("viewer", "operator"):
             raise ConfigError("a User needs a name of at most 200 characters, and the role 'viewer' or 'operator'")
 
 

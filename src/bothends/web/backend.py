@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from contextvars import Context
 from dataclasses import dataclass
 from functools import cache
-from typing import Literal, TypeVar
+from typing import Literal
 
 from starlette.exceptions import HTTPException
 
@@ -32,7 +32,6 @@ from bothends.web.access import User
 from bothends.web.answers import StatusWithTrends
 from bothends.web.menu import find_unused_pages
 
-T = TypeVar("T")
 QUERY_S = 5.0
 FRESH_S = 2.0
 THREADS, _WAITING_MAX = 4, 64
@@ -57,7 +56,7 @@ class DashboardBackend:
         self._menu: tuple[StatusWithTrends, frozenset[str]] | None = None
         self._close = weakref.finalize(self, _close, self._idle)  # a mounted application is not told when its host ends
 
-    async def run(self, work: Callable[[AdminSession], T]) -> T:
+    async def run[T](self, work: Callable[[AdminSession], T]) -> T:
         def lent() -> T:
             with self._console() as console:
                 return work(console)

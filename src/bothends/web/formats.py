@@ -166,7 +166,7 @@ def _time(text: str | None) -> datetime | None:
     """Parses an ISO 8601 time into UTC. Returns None for invalid text, since a sender can put any text into an event's time."""
     try:
         return datetime.fromisoformat(text or "").astimezone(UTC)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

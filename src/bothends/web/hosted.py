@@ -9,7 +9,6 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterable
 from contextlib import closing
-from typing import TypeVar
 
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
@@ -21,8 +20,6 @@ from bothends.service.application import LoadedApplication
 from bothends.web.access import DashboardAuthenticator, User
 from bothends.web.backend import BUSY, QUERY_S, THREADS, DashboardBackend
 from bothends.web.dashboard import Dashboard
-
-T = TypeVar("T")
 
 
 class SyncDashboardAdapter:
@@ -89,7 +86,7 @@ class _SyncDashboardBackend(DashboardBackend):
         super().__init__(load)
         self._turn = threading.Semaphore(THREADS)
 
-    async def run(self, work: Callable[[AdminSession], T]) -> T:
+    async def run[T](self, work: Callable[[AdminSession], T]) -> T:
         if not self._capacity.acquire(blocking=False):
             raise HTTPException(503, BUSY)
         try:

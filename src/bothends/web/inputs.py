@@ -1,7 +1,7 @@
 """Declares the parameters of the dashboard's pages and actions, with a limit on each value. Forms, the JSON API and OpenAPI are
 all derived from these types."""
 
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal
 from urllib.parse import parse_qsl
 
 import msgspec
@@ -13,7 +13,6 @@ from bothends.base.codecs.cloudevents import ATTRIBUTE_MAX
 from bothends.engine.repairs.redrive_jobs import JOB_MAX
 from bothends.features.lost_events.resend import RATE
 
-I = TypeVar("I", bound=Struct)  # noqa: E741
 REQUEST_MAX = 1_000_000
 IDS_MAX = 500
 NAMED_MAX = 100
@@ -227,7 +226,7 @@ def _form(text: bytes) -> dict[str, Any]:
     return values
 
 
-def checked(values: dict[str, Any], kind: type[I]) -> I:
+def checked[I: Struct](values: dict[str, Any], kind: type[I]) -> I:
     try:
         return msgspec.convert(values, kind, strict=False)
     except msgspec.ValidationError as error:

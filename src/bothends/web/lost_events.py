@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from bothends.admin.console import AdminDatabase, limited
 from bothends.base.config.settings import seconds_of
@@ -28,7 +28,6 @@ from bothends.stores.steps import Steps, run
 from bothends.web import inputs
 from bothends.web.backend import DashboardRequestContext
 
-T = TypeVar("T")
 SEARCHED_MAX, SENT_MAX = 50_000, 10_000
 """Largest number of kept events that one request searches, and of events and manifests that it sends."""
 SENDING_S, CUT_OFF_S = 10.0, 20.0
@@ -207,7 +206,7 @@ def _check_size(report: dict[str, Any], options: ResendDeliveryOptions, command:
         )
 
 
-def _within(
+def _within[T](
     limit_s: float, database: AdminDatabase, step: Callable[[int], None], work: Callable[[Callable[[int], None]], T]
 ) -> T:
     """Calls ``work`` with a time limit, and passes its progress reports on to ``step``. After ``limit_s`` it raises TooSlow,

@@ -394,7 +394,7 @@ def test_structs_with_renamed_and_tagged_fields_survive() -> None:
 
 
 @dataclass
-class Box(Generic[T]):
+class Box(Generic[T]):  # noqa: UP046  (users declare generic classes in both ways)
     content: T
 
 

@@ -81,7 +81,7 @@ def test_a_unit_test_accepts_binary_bytes_from_a_call() -> None:
 
 class Tree(pydantic.BaseModel):
     token: str | bytes
-    kids: list["Tree"] = []
+    kids: list[Tree] = []
     raw: dict[str, Any] = {}
 
 

@@ -34,7 +34,7 @@ def with_effects(event: Placed, ctx: Any) -> None:
 
 def count(work: Callable[[], object]) -> tuple[int, int]:
     """Returns the round trips, and the calls of functions in bothends' own source. A generator counts once, since how often it
-    is resumed depends on the server's timing. Comprehensions, which only Python 3.11 calls, do not count."""
+    is resumed depends on the server's timing."""
     round_trips = 0
     frames: set[FrameType] = set()
 
@@ -43,7 +43,7 @@ def count(work: Callable[[], object]) -> tuple[int, int]:
         code = frame.f_code
         if event == "call" and code is psycopg.Connection.wait.__code__:
             round_trips += 1
-        elif event == "call" and code.co_filename.startswith(SOURCE) and not code.co_name.endswith("comp>"):
+        elif event == "call" and code.co_filename.startswith(SOURCE):
             frames.add(frame)
 
     before = sys.getprofile()

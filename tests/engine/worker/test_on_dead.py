@@ -170,7 +170,7 @@ def test_it_gets_the_event_as_it_came_within_the_middleware(desk: Desk) -> None:
 def swallow_an_error(ctx: Any) -> None:
     try:
         ctx.connection.execute("insert or rollback into stock values ('x', null)")  # PostgreSQL refuses the words
-    except (sqlite3.Error, psycopg.Error):
+    except sqlite3.Error, psycopg.Error:
         return
 
 

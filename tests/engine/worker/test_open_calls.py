@@ -335,7 +335,7 @@ def test_a_cancellation_decides_only_if_the_handler_has_cancelled_the_call_itsel
                 group.create_task(charge_in_time())
                 if by == "group":
                     group.create_task(reserve())
-        except* (Permanent, TimeoutError):
+        except* Permanent, TimeoutError:
             ctx.emit(Booked("rejected"))
 
     shop = Shop(desk.declare(handler, effects=True), is_async=True)

@@ -96,7 +96,7 @@ def test_leased_retries_wait_for_the_end_of_a_pause(desk: Desk, broker: MemoryBr
     def fail(event: Placed, ctx: Any) -> None:
         raise Transient("not yet")
 
-    desk.declare(fail).deliver(*map(desk.record, IDS, keys))
+    desk.declare(fail).deliver(*map(desk.record, IDS, keys, strict=False))
     attempts = [(id, attempts + 1) for id, attempts in desk.rows("id, attempts", "parked")]
     mailing = Mailing(desk)
     desk.declare(mailing.send, effects=True, concurrency=1, timeout_s=HANG_S).forward(400.0)

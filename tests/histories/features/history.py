@@ -41,7 +41,7 @@ def _play(plan):
         with time_limit():
             _follow_plan(world)
             _finish(world)
-    except (Exception, Hang):
+    except Exception, Hang:
         ledger.fault("crash", traceback.format_exc()[-2000:].strip())
     ledger.counts["effects"] = sum(len(one.effects) for one in ledger.entries.values())
     return Outcome(plan.seed, plan.features, ledger.faults, ledger.counts, ledger.transcript)

@@ -53,7 +53,7 @@ class AvroFormat:
     def to_json(self, payload: bytes, written_with: bytes) -> bytes | ParsedBody:
         try:
             value = _read(payload, _parsed(written_with), "strict")
-        except (ValueError, ArithmeticError):  # perhaps in a field that the event does not have
+        except ValueError, ArithmeticError:  # perhaps in a field that the event does not have
             return as_parsed(_read(payload, _tolerant(written_with), "surrogateescape"))
         return encode_exactly(value, floats=b'"double"' in written_with or b'"float"' in written_with)
 
@@ -84,7 +84,7 @@ def _read_logical(value: Any, schema: Any, reader_schema: Any) -> Any:
     readers: dict[str, Any] = LOGICAL_READERS
     try:
         return readers[schema["reader"]](value, schema, reader_schema)
-    except (ValueError, ArithmeticError):
+    except ValueError, ArithmeticError:
         return UnreadableValue()
 
 

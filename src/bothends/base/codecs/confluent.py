@@ -190,6 +190,6 @@ def as_json(body: bytes, headers: Headers, content_type: str | None, event: Even
 def _is_object(body: bytes) -> bool:
     try:
         msgspec.json.decode(body.removeprefix(BOM_UTF8), type=dict[str, msgspec.Raw])
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return False
     return True

@@ -8,7 +8,7 @@ from codecs import BOM_UTF8
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 import msgspec
 from msgspec.structs import replace
@@ -19,7 +19,7 @@ from bothends.core.content_hash import canonical, content_hash
 from bothends.errors import ConfigError, InvalidEvent, Undecodable
 from bothends.message import Message, Record
 
-Rule: TypeAlias = "str | Callable[[Message], str]"
+type Rule = str | Callable[[Message], str]
 _Fields = dict[str, msgspec.Raw]
 _UNITS = {"ms": timedelta(milliseconds=1), "s": timedelta(seconds=1)}
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -268,7 +268,7 @@ def json_in_string(body: bytes) -> bytes | None:
     try:
         inner = msgspec.json.decode(body, type=str).encode().lstrip()
         msgspec.json.decode(inner, type=msgspec.Raw)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return None
     return inner if inner.startswith((b"{", b"[")) else None
 
@@ -317,7 +317,7 @@ def _field(fields: _Fields, path: str) -> msgspec.Raw | None:
         if not body.startswith(b"["):
             return _field(_object.decode(body), rest)
         return _field({str(n): item for n, item in enumerate(_list.decode(body))}, rest)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return None
 
 
@@ -338,7 +338,7 @@ def _text(raw: msgspec.Raw | None) -> str | None:
         return None
     try:
         value = msgspec.json.decode(raw)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return None
     if isinstance(value, str):
         return value
@@ -381,5 +381,5 @@ def _as_text(number: str, unit: timedelta) -> str:
     """Formats a number as an RFC 3339 time. Other text stays unchanged: the time is for people, and never decides order."""
     try:
         return (_EPOCH + int(number) * unit).isoformat().replace("+00:00", "Z")
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return number

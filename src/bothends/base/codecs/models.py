@@ -106,7 +106,7 @@ class PydanticModelCodec:
         for name in value.__dict__:
             try:
                 self._dump(value, include={name}, round_trip=True, warnings=False)
-            except (PydanticSerializationError, UnicodeEncodeError):
+            except PydanticSerializationError, UnicodeEncodeError:
                 return f".{name}"
         return ""
 
@@ -123,7 +123,7 @@ def _exact_numbers(body: bytes, form: Callable[[str], object] = str) -> Any:
 
     try:
         value = msgspec.json.Decoder(float_hook=number).decode(body)
-    except (msgspec.DecodeError, UnicodeError, RecursionError, ArithmeticError):
+    except msgspec.DecodeError, UnicodeError, RecursionError, ArithmeticError:
         return None  # The ordinary decoder will report what is wrong.
     return value if rounded else None
 

@@ -500,7 +500,7 @@ def unpack_debezium_record(record: Record) -> Record:
         return record
     try:
         event_headers = unpack_headers(headers[-1][1])
-    except (msgspec.DecodeError, UnicodeDecodeError):  # another program's header of that name
+    except msgspec.DecodeError, UnicodeDecodeError:  # another program's header of that name
         return record
     return msgspec.structs.replace(record, headers=[*(header for header in headers[:-1] if header[1]), *event_headers])
 

@@ -127,6 +127,7 @@ def _reserved(owner: Any, beyond: int) -> Iterator[str]:
 
 
 def _field_lines(message: Any) -> Iterator[str]:
+    maps: dict[tuple[str, ...], Any]
     maps = {(message.name, nested.name): nested.field for nested in message.nested_type if nested.options.map_entry}
     oneofs: dict[str, list[str]] = {}
     for field in message.field:

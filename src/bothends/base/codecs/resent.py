@@ -68,7 +68,7 @@ def find(headers: Headers) -> ResentEventHeader | None:
         if name in NAMES:
             try:
                 return _decoder.decode(value)
-            except (msgspec.DecodeError, ValueError, RecursionError):
+            except msgspec.DecodeError, ValueError, RecursionError:
                 return _UNREADABLE
     return None
 

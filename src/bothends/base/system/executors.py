@@ -9,9 +9,8 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 EXECUTOR: ContextVar[ThreadPoolExecutor | None] = ContextVar("bothends_executor", default=None)
 """The executor for the current asyncio task and the tasks that it starts, on a loop prepared by ``route_default_executor``."""
 
@@ -19,7 +18,7 @@ EXECUTOR: ContextVar[ThreadPoolExecutor | None] = ContextVar("bothends_executor"
 class _RoutingExecutor(ThreadPoolExecutor):
     """Passes each job to the caller's ``EXECUTOR``. It uses its own threads if the caller has none, or has outlived it."""
 
-    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+    def submit[T](self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         if (executor := EXECUTOR.get()) is not None:
             try:
                 return executor.submit(fn, *args, **kwargs)
@@ -34,7 +33,7 @@ def route_default_executor(loop: asyncio.AbstractEventLoop) -> None:
     loop.set_default_executor(_RoutingExecutor(thread_name_prefix="asyncio"))
 
 
-async def in_own_thread(function: Callable[..., T], /, *args: Any) -> T:
+async def in_own_thread[T](function: Callable[..., T], /, *args: Any) -> T:
     """Calls ``function`` like ``asyncio.to_thread``, but in a new thread, so that it never waits for the application's jobs."""
     executor = ThreadPoolExecutor(1, thread_name_prefix="bothends-call")
     try:

@@ -1,7 +1,6 @@
-"""Pauses the garbage collector, which can otherwise run a finalizer at any allocation.
+"""Pauses the garbage collector, which can otherwise run a finalizer between any two bytecodes.
 
-A finalizer can crash or deadlock Python 3.11 during ``sys._current_frames()``, and while the frames of another thread are read.
-In ``bothends check``, a finalizer could also write to a real file while the file functions bypass their overlay.
+In ``bothends check``, a finalizer could write to a real file while the file functions bypass their overlay.
 """
 
 import gc

@@ -6,14 +6,11 @@ needs CPython with ``ctypes`` and the GIL; elsewhere nothing is raised.
 """
 
 import sys
-import threading
 from collections.abc import Callable
 from functools import partial
 from itertools import compress
 from operator import call, is_, methodcaller
 from types import FrameType
-
-from bothends.base.system.garbage import pausing_collector
 
 _CALLERS = ("bothends.engine.handling.running.middleware.", "bothends.django.task_runs.TaskRun._call")
 """The functions of this package whose callees may be interrupted. The function given to ``ctx.once`` is not among them: a
@@ -39,34 +36,24 @@ def _find_request_function() -> Callable[[int, type[BaseException]], int] | None
         # Unlike other foreign functions, one of this type keeps the interpreter's lock.
         prototype = ctypes.PYFUNCTYPE(ctypes.c_int, ctypes.c_ulong, ctypes.py_object)
         return prototype(("PyThreadState_SetAsyncExc", ctypes.pythonapi))
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return None
 
 
 _request = _find_request_function()
 
 
-@pausing_collector()
 def interrupt(thread_id: int) -> bool:
     """Raises ``Interrupted`` in another thread, which must be alive. If the thread is blocked in a call, that call returns
     first. Returns False if the thread is in code that must not be interrupted, so that the caller can try again later."""
-    if _request is None or not getattr(sys, "_is_gil_enabled", lambda: True)():
+    if _request is None or not sys._is_gil_enabled():
         return False
     frame = sys._current_frames().get(thread_id)
     if frame is None or not _is_in_handler(frame):
         return False
     # These iterators are lazy, and all their functions are written in C. So ``any`` compares and requests in one step.
     frame_now = map(methodcaller("get", thread_id), map(call, [sys._current_frames]))
-    if not any(map(_request, compress([thread_id], map(partial(is_, frame), frame_now)), [Interrupted])):
-        return False
-    if sys.version_info < (3, 12):
-        # Python 3.11 signals a pending exception to all threads, and those under a profiler or coverage spin until it is
-        # delivered. Receiving one here resets the signal; the other thread sets it again when it wakes.
-        try:
-            _request(threading.get_ident(), Interrupted)
-        except Interrupted:
-            pass
-    return True
+    return any(map(_request, compress([thread_id], map(partial(is_, frame), frame_now)), [Interrupted], strict=False))
 
 
 def receive_interrupt() -> None:

@@ -139,7 +139,7 @@ def _ask(*command: str) -> str:
         environment = {**os.environ, "TZ": "UTC", "LC_ALL": "C"}
         completed = subprocess.run(command, capture_output=True, text=True, timeout=_ASK_S, check=False, env=environment)
         return completed.stdout.strip()
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ""
 
 

@@ -105,7 +105,7 @@ class GroupMemberNumberLock:
             try:
                 self._files.append(open(self._path(group, index), "ab"))  # noqa: SIM115 - held for life
                 fcntl.flock(self._files[-1], fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except (BlockingIOError, PermissionError):  # the number of a live process, or of another user of the directory
+            except BlockingIOError, PermissionError:  # the number of a live process, or of another user of the directory
                 self.release()
                 return False
         return True

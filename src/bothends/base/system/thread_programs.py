@@ -67,5 +67,5 @@ def _read_children(thread: Path) -> list[Program]:
 def read_program(pid: int) -> Program | None:
     try:
         return Program(pid, int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[19]))
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return None

@@ -6,9 +6,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import TypeVar
 
-T = TypeVar("T")
 _STEP_S = 0.25
 _duty: ContextVar[Callable[[], None] | None] = ContextVar("bothends_duty", default=None)
 
@@ -52,7 +50,7 @@ class LockWithDuty:
         self._lock.release()
 
 
-def call_with_duty(function: Callable[[], T]) -> T:
+def call_with_duty[T](function: Callable[[], T]) -> T:
     """Calls a blocking function that has its own time limit. If this thread has a duty, the function runs in another thread."""
     if (duty := _duty.get()) is None:
         return function()

@@ -93,7 +93,7 @@ def notify(database: str, runtime_dir: str | None = None) -> None:
     try:
         where = directory(runtime_dir)
         paths = [entry.path for entry in os.scandir(where) if entry.name.startswith(prefix)]
-    except (OSError, ConfigError):
+    except OSError, ConfigError:
         return  # without the directory no relay has a socket
     for path in paths[:RELAYS_MAX]:
         _send(path)
@@ -116,7 +116,7 @@ class RelayWakeUpSocket:
             receiver = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
             receiver.setblocking(False)
             receiver.bind(str(path))
-        except (OSError, ConfigError):
+        except OSError, ConfigError:
             return
         self._socket = receiver
         self._path = path

@@ -111,7 +111,8 @@ class KafkaBroker:
         with self._opening:
             if self._open is None:
                 try:
-                    self._open = AdminClient(logged_in(self._settings) | _ADMIN | {"error_cb": self._on_error})
+                    settings: dict[str, Any] = logged_in(self._settings) | _ADMIN | {"error_cb": self._on_error}
+                    self._open = AdminClient(settings)
                 except KafkaException as error:
                     raise refuse_settings(self.url, error) from error
                 open_owners.add(self)

@@ -11,7 +11,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from confluent_kafka import Consumer, KafkaError, KafkaException
@@ -22,8 +22,6 @@ from bothends.brokers.time_limit import time_left
 from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.telemetry import logs, outages
-
-T = TypeVar("T")
 
 LOG = logs.get("brokers.kafka")
 
@@ -254,7 +252,7 @@ def refusals_of(client: Consumer) -> Iterator[None]:
         raise
 
 
-def retry_on(codes: frozenset[int], request: Callable[[float], T], timeout_s: float) -> T:
+def retry_on[T](codes: frozenset[int], request: Callable[[float], T], timeout_s: float) -> T:
     """Repeats ``request`` while it raises a KafkaException with one of ``codes``. The client does not retry these errors.
 
     ``request`` gets the seconds that are left of ``timeout_s``. Raises the last error when the time is up.

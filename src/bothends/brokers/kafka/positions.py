@@ -87,7 +87,7 @@ def decode(metadata: str | None) -> OffsetCommitMetadata:
     """Parses the metadata of a committed offset. Text that ``encode`` did not write gives empty fields."""
     try:
         fields = json.loads(metadata or "{}")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return OffsetCommitMetadata()
     if not isinstance(fields, dict):
         return OffsetCommitMetadata()

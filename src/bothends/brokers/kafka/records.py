@@ -54,7 +54,7 @@ def records_of(
         for message in messages:
             try:
                 headers.append(_headers_of(message) or ())
-            except (SystemError, UnicodeDecodeError):  # a second call would return the broken tuples, and end the process
+            except SystemError, UnicodeDecodeError:  # a second call would return the broken tuples, and end the process
                 headers.append(raw_headers(origins[len(headers)], settings))
     except OSError as error:
         failure = error

@@ -4,7 +4,6 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Container, Sequence
-from typing import TypeVar
 
 from bothends.base.config.urls import mask
 from bothends.brokers.contract import DatabaseId, Partition, StartAt
@@ -35,7 +34,6 @@ __all__ = [
     "assignment_of",
 ]
 
-T = TypeVar("T")
 OWNER_EVERY_S = 10.0
 """Seconds between two checks at the broker that the group still belongs to this database."""
 _CLOSE_S = 0.5
@@ -66,7 +64,7 @@ class SqlConsumerGroupStore(ABC):
         self._logs: dict[str, str] = {}
 
     @abstractmethod
-    def _run(self, steps: Steps[T]) -> T:
+    def _run[T](self, steps: Steps[T]) -> T:
         """Runs ``steps`` on the database that stores the consumer groups, and returns their result."""
 
     def claim(self, group: str, database: DatabaseId, *, adopt: bool = False) -> bool:
@@ -155,7 +153,7 @@ class GroupDatabaseConnection:
         self._connection: Connection | None = None
         self._turn = threading.Lock()
 
-    def run(self, steps: Steps[T]) -> T:
+    def run[T](self, steps: Steps[T]) -> T:
         """Runs ``steps`` on the shared connection, and reconnects first if needed. Raises StoreUnavailable if the database
         cannot be used."""
         where = f"consumer groups are kept in {mask(self.store.url)}"
@@ -213,7 +211,7 @@ class ConsumerDatabaseGroupStore(SqlConsumerGroupStore):
         super().__init__(records, rows)
         self._connection = connection
 
-    def _run(self, steps: Steps[T]) -> T:
+    def _run[T](self, steps: Steps[T]) -> T:
         return self._connection.run(steps)
 
     def abandoned(self) -> dict[str, int]:

@@ -13,7 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
-from typing import NamedTuple, Protocol, TypeVar, runtime_checkable
+from typing import NamedTuple, Protocol, runtime_checkable
 
 from bothends.brokers.contract import Partition
 from bothends.brokers.time_limit import poll_limit
@@ -105,9 +105,6 @@ class _SharedPollSubscription(Protocol):
     def take_pages(self, plan: Mapping[ReadPosition, int], pages: Mapping[ReadPosition, RecordPage | None]) -> list[Record]: ...
 
 
-S = TypeVar("S", bound=_SharedPollSubscription)
-
-
 class SharedPoller:
     """Polls all subscriptions of one broker with combined requests. Only one thread at a time may use a subscription, whether
     directly or through the poller."""
@@ -125,7 +122,7 @@ class SharedPoller:
         once if one may have some now. Any thread may call it, so it must not block. None removes the callback."""
         subscription.watch(on_news)
 
-    def poll(self, rooms: Mapping[S, int]) -> dict[S, list[Record]]:
+    def poll[S: _SharedPollSubscription](self, rooms: Mapping[S, int]) -> dict[S, list[Record]]:
         """Polls the subscriptions with one request, and queues their acknowledged positions for storing. ``rooms`` has the most
         records that each may get. Several subscriptions may get the same ``Record`` objects. Never raises, and calls neither
         ``assigned`` nor ``revoked``.

@@ -167,7 +167,7 @@ def _check_owners(records: Records, memberships: Sequence[GroupMembership]) -> N
     }
     try:
         owners = records.owners(expected) if expected and isinstance(records, LooksUpMany) else {}
-    except (PublishError, ConfigError):
+    except PublishError, ConfigError:
         owners = {}
     for membership in memberships:
         owner, database = owners.get(membership.member.group), membership.member.database

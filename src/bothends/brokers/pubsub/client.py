@@ -63,7 +63,7 @@ class PubSubSettings:
     def _seconds(self, given: dict[str, Any], name: str, default: float, least: float, most: float) -> float:
         try:
             seconds = float(given.pop(name, default))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             seconds = math.nan
         if not least <= seconds <= most:
             raise ConfigError(f"{self.shown}: {name} must be a number of seconds from {least:g} to {most:g}")

@@ -12,15 +12,13 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import Future, wait
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from bothends.brokers.client_thread import ClientThreadPool
 from bothends.brokers.queue.contract import Queue, QueueDelivery, QueueLost, QueueReceiveSettings, Ticket
 from bothends.core.backoff import Backoff
 from bothends.errors import PublishError
 from bothends.telemetry import logs
-
-T = TypeVar("T")
 
 AHEAD_MIN, AHEAD_MAX = 100, 2_000
 """The bounds of the limit on one reader's unsettled messages, however many its caller wants. Between them, the limit is twice
@@ -286,5 +284,5 @@ def _size(taken: Sequence[QueueDelivery]) -> int:
     return sum(len(delivery.record.value or b"") for delivery in taken)
 
 
-def _chunks(items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
+def _chunks[T](items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
     return (items[start : start + size] for start in range(0, len(items), size))

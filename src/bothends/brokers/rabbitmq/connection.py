@@ -14,7 +14,7 @@ import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, InvalidStateError
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import pika
 from pika import data
@@ -36,7 +36,6 @@ from bothends.telemetry import logs
 
 _PROPERTIES_AT = 19
 """Bytes of a header frame before the properties: type, channel, size, class, weight and the size of the body."""
-T = TypeVar("T")
 
 ANSWER_S = 3.0
 """Seconds after which a server that has not answered counts as unreachable, and the connection is closed."""
@@ -228,7 +227,7 @@ class RabbitConnection:
             raise answer
         return answer
 
-    def run(self, work: Callable[[], T]) -> T:
+    def run[T](self, work: Callable[[], T]) -> T:
         """Runs ``work`` in the loop's thread and returns what it returns."""
         result: T = self._request(lambda answer: answer(work()))
         return result

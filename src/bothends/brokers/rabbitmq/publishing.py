@@ -193,7 +193,7 @@ class PublisherConfirmChannel:
 
     def awaits(self, records: Sequence[Outgoing]) -> bool:
         """Returns whether all of ``records`` were sent already, so that ``publish`` would only wait for their confirmation."""
-        return not self.refused and len(records) <= len(self._sent) and all(map(is_, self._sent, records))
+        return not self.refused and len(records) <= len(self._sent) and all(map(is_, self._sent, records, strict=False))
 
     def close(self) -> None:
         self._connection.close_channel(self._channel)
@@ -221,7 +221,7 @@ class PublisherConfirmChannel:
         """Returns how many of ``records``, from the first one on, were sent already."""
         if not self._sent:
             return 0
-        known = sum(takewhile(bool, map(is_, self._sent, records)))
+        known = sum(takewhile(bool, map(is_, self._sent, records, strict=False)))
         if known < min(len(self._sent), len(records)):  # other records than before: the old ones are no longer asked for
             self._reported += len(self._sent)
             self._sent.clear()

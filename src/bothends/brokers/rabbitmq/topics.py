@@ -18,7 +18,7 @@ import uuid
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 import pika
@@ -30,8 +30,6 @@ from bothends.brokers.rabbitmq.messages import PARTITION, stream
 from bothends.brokers.rabbitmq.publishing import seal_of
 from bothends.brokers.time_limit import is_polling, time_left
 from bothends.errors import Blame, ConfigError, PublishError
-
-T = TypeVar("T")
 
 _DENIED, _NOT_FOUND, _LOCKED, _OTHERWISE = 403, 404, 405, 406
 _BEING_WRITTEN_S = 1.0
@@ -84,7 +82,7 @@ def unless_denied() -> Iterator[None]:
             raise
 
 
-def decoded(name: str, note: bytes, kind: type[T]) -> T:
+def decoded[T](name: str, note: bytes, kind: type[T]) -> T:
     """Decodes the JSON metadata note ``name`` into the type ``kind``. Raises ConfigError if another program has written it."""
     try:
         return msgspec.json.decode(note, type=kind)

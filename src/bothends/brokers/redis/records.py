@@ -191,7 +191,7 @@ class RedisRecordLog:
                 try:
                     if failures := self._append(records, start, stop, names, at):
                         return failures
-                except (redis.ConnectionError, redis.TimeoutError, redis.WatchError):
+                except redis.ConnectionError, redis.TimeoutError, redis.WatchError:
                     self._together_bytes = max(_TOGETHER_BYTES_LEAST, self._together_bytes // 4)
                     raise
                 start = stop

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from datetime import timedelta
 from functools import partial
 from itertools import count
-from typing import Any, TypeVar
+from typing import Any
 
 from azure.core.exceptions import HttpResponseError, ResourceNotFoundError, ServiceResponseError
 from azure.servicebus.management import TrueRuleFilter
@@ -25,8 +25,6 @@ from bothends.brokers.servicebus.reader import ServiceBusQueueInfo, ServiceBusSe
 from bothends.core.backoff import Backoff
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
-
-T = TypeVar("T")
 
 _DELIVERIES_MAX = 2**31 - 1
 _TOPIC_MEGABYTES = 5_120
@@ -42,7 +40,7 @@ FOREVER = timedelta(days=10_000_000)
 DUPLICATE_WINDOW = timedelta(minutes=10)
 
 
-def _unless(reason: str, what: object, call: Callable[[], T]) -> T | None:
+def _unless[T](reason: str, what: object, call: Callable[[], T]) -> T | None:
     try:
         with translated(what):
             return call()
@@ -52,7 +50,7 @@ def _unless(reason: str, what: object, call: Callable[[], T]) -> T | None:
         return None
 
 
-def _of_its_kind(get: Callable[[str], T], name: str, otherwise: str) -> T:
+def _of_its_kind[T](get: Callable[[str], T], name: str, otherwise: str) -> T:
     """Returns ``get(name)``, or raises PublishError with the text ``otherwise`` if the entity is of the wrong kind. Topics and
     queues share their names, and the SDK raises AttributeError for the other kind."""
     try:
@@ -73,7 +71,7 @@ def _notes(metadata: str | None) -> dict[str, str]:
     """Returns what bothends has written into an entity's user metadata. Any other text there is kept under ``note``."""
     try:
         parsed = json.loads(metadata or "{}")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         parsed = None
     if isinstance(parsed, dict) and all(isinstance(value, str) for value in parsed.values()):
         return parsed

@@ -259,7 +259,7 @@ class ServiceBusSessionReader:
             self._hands.add(state)
         try:
             self._read(receiver, state)
-        except (SessionLockLostError, MessageLockLostError):
+        except SessionLockLostError, MessageLockLostError:
             why = "its lock has expired"
         finally:
             with self._lock:

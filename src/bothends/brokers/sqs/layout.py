@@ -117,7 +117,7 @@ def judge_policy(policy: str, topic_arn: str, queue_arn: str) -> SqsPolicySendVe
             _any(_applies(statement, topic_arn, queue_arn) for statement in statements if statement["Effect"] == effect)
             for effect in ("Allow", "Deny")
         )
-    except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+    except ValueError, TypeError, KeyError, AttributeError, RecursionError:
         return SqsPolicySendVerdict(None, None)
     return SqsPolicySendVerdict(allowed, denied)
 

@@ -11,7 +11,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import takewhile
-from typing import TYPE_CHECKING, Literal, TypeVar
+from typing import TYPE_CHECKING, Literal
 
 from bothends.brokers.contract import BatchReport, Broker, Checked, Publisher
 from bothends.brokers.second_broker import TwoBrokerPublisher
@@ -48,8 +48,6 @@ from bothends.telemetry import traces
 if TYPE_CHECKING:
     from bothends.stores.postgresql.wal.pgoutput import WalEventPage
 
-
-T = TypeVar("T")
 
 WINDOW_BYTES = 32 * 1024 * 1024
 """No further page is sent while the event bodies in flight have at least this many bytes."""
@@ -126,7 +124,7 @@ class PublishPipeline:
         self.sent_since_last_wait = False
         """Whether records were sent since the last wait for reports."""
 
-    def run(self, steps: Steps[T]) -> T:
+    def run[T](self, steps: Steps[T]) -> T:
         return run(steps, self._executor)
 
     def run_fenced(self, steps: Steps[bool]) -> None:

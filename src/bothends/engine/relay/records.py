@@ -127,7 +127,7 @@ def added_at(row: Row) -> float:
     """Returns the event's time, as set by the application's clock, in Unix seconds. Returns 0 if it cannot be parsed."""
     try:
         return max(0.0, datetime.fromisoformat(row[TIME].decode()).timestamp())
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return 0.0
 
 

@@ -20,7 +20,7 @@ def os_user() -> str:
     """Returns the user name of the operating system, the default of ``--by``."""
     try:
         return getpass.getuser()
-    except (KeyError, OSError):  # In a container, the user may have no entry in the password database.
+    except KeyError, OSError:  # In a container, the user may have no entry in the password database.
         return "unknown"
 
 

@@ -229,7 +229,7 @@ def sorting(
             group_overtaken, whole = (
                 (set[int](), False) if broker is None else (yield from _overtaken(admin, broker, group, read_max))
             )
-        except (ConfigError, PositionLost, PublishError):
+        except ConfigError, PositionLost, PublishError:
             # Report these as unsure instead of failing, since the redrive itself needs no broker.
             group_overtaken = set[int]()
             whole = False

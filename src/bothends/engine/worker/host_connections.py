@@ -13,7 +13,7 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from bothends.errors import StoreUnavailable
 from bothends.stores import Store
@@ -23,8 +23,6 @@ from bothends.stores.faults import DatabaseErrorKind, fault_of, is_refusal
 from bothends.stores.guard import guard_of
 from bothends.stores.steps import Sql, SqlResult, run
 from bothends.telemetry import logs
-
-T = TypeVar("T")
 
 CONNECTIONS_MAX = 3
 ANSWER_S, _PATIENT_S = 30.0, 300.0
@@ -358,7 +356,7 @@ class _AutoBorrowingConnection:
         finally:
             self._lender.leave(self)
 
-    def _call_with_connection(self, action: Callable[[Connection], T]) -> T:
+    def _call_with_connection[T](self, action: Callable[[Connection], T]) -> T:
         if self._is_transaction_lost:
             raise StoreUnavailable("the connection to the database was lost within a transaction")
         lender = self._lender

@@ -16,7 +16,7 @@ import socket
 import threading
 import time
 from collections.abc import Collection, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from bothends.core.capacity import ParkedMessageLimits
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
@@ -43,7 +43,6 @@ _AHEAD = 0.1
 """Share of the patience that is added in advance, so that few writes are needed, and no wait ends between two of them."""
 _AWAY_S = 5.0
 """If this many seconds pass between two calls, the database is assumed to have been unavailable, or the process frozen."""
-T = TypeVar("T")
 
 _BUSY_S, _IDLE_S = 0.05, 0.5
 """Seconds between two rounds: while keys are leased, and while messages are parked or may be claimed."""
@@ -386,11 +385,11 @@ class ConsumerMaintenance:
         else:
             outages.lost(self._config.store.url, self.stall_detector.outage_reporter, error, refused=is_refusal(error))
 
-    def _execute_without_transaction(self, steps: Steps[T]) -> T:
+    def _execute_without_transaction[T](self, steps: Steps[T]) -> T:
         """Executes statements outside a transaction. Only for statements that never wait for a locked row."""
         return run(steps, self._connection)
 
-    def _execute_in_transaction(self, steps: Steps[T]) -> T:
+    def _execute_in_transaction[T](self, steps: Steps[T]) -> T:
         """Executes statements that may wait for a locked row. They run in a transaction with a short lock timeout, because the
         maintenance of all consumers waits meanwhile."""
         connection = self._connection

@@ -13,7 +13,7 @@ import time
 from collections import Counter
 from collections.abc import Generator, Iterable, Sequence
 from functools import partial
-from typing import NamedTuple, TypeAlias, TypeVar, cast
+from typing import NamedTuple, cast
 
 from bothends.core.backoff import Backoff
 from bothends.core.consuming import DeliveryOutcome
@@ -47,8 +47,6 @@ from bothends.stores.common.sessions import Session
 from bothends.stores.faults import DatabaseErrorKind, fault_within
 from bothends.telemetry import logs, outages, sentry, traces
 
-T = TypeVar("T")
-
 _CHECK_EVERY_S = 0.2
 _DATABASE_AGAIN = Backoff(0.05, 1.0)
 _SHRINK, _GROW = 0.7, 1.02
@@ -79,9 +77,9 @@ class ReleaseConnectionAndSleep(NamedTuple):
     seconds: float = 0.0
 
 
-_Processor: TypeAlias = FetchedBatchProcessor | ParkedKeyRetrier
-SlotRequest: TypeAlias = "Commands[None] | ReleaseConnectionAndSleep"
-Waits: TypeAlias = "Generator[SlotRequest, None, T]"
+type _Processor = FetchedBatchProcessor | ParkedKeyRetrier
+type SlotRequest = Commands[None] | ReleaseConnectionAndSleep
+type Waits[T] = Generator[SlotRequest, None, T]
 """A generator that yields commands for the slot's runner, and waits. An error of the runner is thrown into it."""
 
 

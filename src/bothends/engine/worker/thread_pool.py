@@ -11,7 +11,6 @@ import threading
 from collections.abc import Callable
 from contextvars import copy_context
 from functools import partial
-from typing import TypeAlias
 
 from bothends.base.system.thread_end import begin_thread, end_thread
 from bothends.core.thread_context import empty_context
@@ -21,7 +20,7 @@ IDLE_S = 30.0
 """Seconds without work after which a thread ends."""
 _numbers = itertools.count()
 
-Job: TypeAlias = Callable[[], Callable[[], None] | None]
+type Job = Callable[[], Callable[[], None] | None]
 """A function for a pool thread. It returns a final step, which is called under the lock when the thread already counts as idle,
 so that the same thread gets the work that this step makes ready. A job that returns None ends its thread. A job must not
 raise."""

@@ -19,7 +19,6 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 from bothends.base.events import queue_of
 from bothends.base.registry import ConfluentRegistryClient
@@ -59,8 +58,6 @@ from bothends.stores.faults import fault_of
 from bothends.stores.rows import queue_key
 from bothends.stores.troubles import ServerErrorHealthReporter, note_stop
 from bothends.telemetry import logs, outages
-
-T = TypeVar("T")
 
 DEFAULT_PARKING_LIMIT = ParkedMessageLimits()
 _PARTITION_AWAY = frozenset({"no_leader", "unknown_partition"})
@@ -277,7 +274,7 @@ class Worker:
 
     # Starting
 
-    def _retry_until_servers_answer(self, action: Callable[[], T], *used: str) -> T | None:
+    def _retry_until_servers_answer[T](self, action: Callable[[], T], *used: str) -> T | None:
         """Calls ``action`` until the database and the broker are available for it, and returns its result. Returns None if the
         worker stops first. On success, records that any outage of the URLs in ``used`` is over."""
         refusals = ServerErrorHealthReporter(self.store, self.group, self.group, "the start of a worker", self.host.connect)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from bothends.base.config.resolving import resolve
 from bothends.base.config.urls import normal_database
@@ -17,8 +17,6 @@ from bothends.stores import Store
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Steps
 from bothends.testing.stand_ins import RecordedExternalCall
-
-T = TypeVar("T")
 
 
 class ScratchDatabase(Protocol):
@@ -59,9 +57,9 @@ class ScratchDatabase(Protocol):
     def publish(self, session: Any, services: Sequence[Service], events: Sequence[object]) -> None:
         """Adds events to outboxes, in the transaction of ``session``."""
 
-    def ask(self, steps: Steps[T]) -> T: ...
+    def ask[T](self, steps: Steps[T]) -> T: ...
 
-    def ask_in_transaction(self, steps: Steps[T]) -> T: ...
+    def ask_in_transaction[T](self, steps: Steps[T]) -> T: ...
 
     def due(self, store: Store) -> int:
         """Returns how many events in the store's outbox the relay could publish now."""

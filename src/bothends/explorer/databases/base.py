@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from bothends.base.events import describe
 from bothends.errors import ConfigError
@@ -21,8 +21,6 @@ from bothends.stores import Store
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Steps, run
 from bothends.testing.stand_ins import RecordedExternalCall
-
-T = TypeVar("T")
 
 
 class BaseScratchDatabase:
@@ -47,10 +45,10 @@ class BaseScratchDatabase:
             service.outbox.add(session, event)
             self.given_types = [*self.given_types, describe(type(event)).type]
 
-    def ask(self, steps: Steps[T]) -> T:
+    def ask[T](self, steps: Steps[T]) -> T:
         return run(steps, self.anchor)
 
-    def ask_in_transaction(self, steps: Steps[T]) -> T:
+    def ask_in_transaction[T](self, steps: Steps[T]) -> T:
         self.anchor.begin()
         try:
             answer = run(steps, self.anchor)

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from datetime import date, timedelta
 from decimal import Decimal
 from functools import cache
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from bothends.base.codecs.cloudevents import from_record
 from bothends.base.codecs.requests import is_reply_topic
@@ -47,7 +47,6 @@ Row = tuple[str, ...]
 MASKED = "‹varies›"
 _FRACTION = re.compile(r"-?\d+\.\d{3,}(e[-+]\d+)?")
 _KEYS = "keys"
-T = TypeVar("T", date, int)
 _DATE = re.compile(r"(?:'|datetime\.date(?:time)?\()(\d{4})(?:-|, )(\d\d?)(?:-|, )(\d\d?)(?!\d)")
 _CALENDAR = timedelta(days=3)
 """How far a weekend or the length of a month moves a date."""
@@ -475,7 +474,7 @@ def change(undisturbed: ColumnValuesAfterRun, disturbed: ColumnValuesAfterRun) -
     return next(((_items(a), _items(b)) for a, b in _pairs(_length, undisturbed, disturbed) if a != b), None)
 
 
-def _pairs(
+def _pairs[T: (date, int)](
     measure: Callable[[str], T | None], first: ColumnValuesAfterRun, second: ColumnValuesAfterRun
 ) -> Iterator[tuple[T, T]]:
     """Applies ``measure`` to the values that only one of the two runs has, and pairs the results in sorted order. Yields
@@ -503,7 +502,7 @@ def json_in(text: str) -> object:
     try:
         value = ast.literal_eval(text)
         return json.loads(value) if isinstance(value, str) else value
-    except (ValueError, SyntaxError, RecursionError, MemoryError):  # it is no JSON, or nested too deeply for the parser
+    except ValueError, SyntaxError, RecursionError, MemoryError:  # it is no JSON, or nested too deeply for the parser
         return None
 
 

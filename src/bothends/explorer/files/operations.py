@@ -10,7 +10,7 @@ import errno
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import IO, Any, TypeAlias
+from typing import IO, Any
 
 from bothends.explorer.files.changes import FileChangeRecorder
 from bothends.explorer.files.overlay import BYTES_MAX, ENTRIES_MAX, SPECIAL, FileSystemOverlay, OverlayTooLarge
@@ -18,8 +18,8 @@ from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.testing.guard import WRITING, SideEffectGuardForTests, SideEffectKind, is_logging
 from bothends.testing.open_descriptors import path_of
 
-Plain: TypeAlias = Callable[..., Any]
-Named: TypeAlias = str | bytes | os.PathLike[str] | os.PathLike[bytes]
+type Plain = Callable[..., Any]
+type Named = str | bytes | os.PathLike[str] | os.PathLike[bytes]
 _FOLDERS_MAX = 100
 with suppress(ImportError):  # Windows has none
     import fcntl

@@ -89,7 +89,7 @@ class _ParsedBaselineFile:
         if not isinstance(tables, list) or len(tables) != len(starts):
             line = self._line_with(r"\s*\[*\s*accepted", range(len(self.lines)))
             self._refuse(line, "this is not a list of entries", "begin each entry with a line [[accepted]]")
-        spans = map(range, starts, [*starts[1:], len(self.lines)])
+        spans = map(range, starts, [*starts[1:], len(self.lines)], strict=False)
         self.entries = [(self._entry(table, span), span) for table, span in zip(tables, spans, strict=False)]
 
     def _parse(self) -> object:

@@ -123,12 +123,12 @@ async def _lifespan(app: Callable[..., Coroutine[Any, Any, None]]) -> AsyncItera
 
 
 @types.coroutine
-def _park() -> Generator[object, None, None]:
+def _park() -> Generator[object]:
     yield _PARKED
 
 
 @types.coroutine
-def _until_parked(steps: Coroutine[Any, Any, None]) -> Generator[object, None, None]:
+def _until_parked(steps: Coroutine[Any, Any, None]) -> Generator[object]:
     """Drives the coroutine ``steps`` until it ends, or until it awaits ``_park``, where it is left suspended."""
     try:
         awaited = steps.send(None)

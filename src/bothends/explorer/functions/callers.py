@@ -210,7 +210,7 @@ class FastStreamTestCaller(CheckerFunctionCaller):
                 stack.enter_context(self._context.scope(name, value))
             try:
                 result = await self.function.call_wrapped(message)
-            except (exceptions.AckMessage, exceptions.SkipMessage):
+            except exceptions.AckMessage, exceptions.SkipMessage:
                 return
             except (exceptions.NackMessage, exceptions.RejectMessage) as answer:
                 if answer.extra_options.get("requeue", isinstance(answer, exceptions.NackMessage)):

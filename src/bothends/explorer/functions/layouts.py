@@ -44,7 +44,7 @@ def explaining(act: str) -> Iterator[None]:
     for a finding. ``act`` says what was being done."""
     try:
         yield
-    except (BothendsError, ImportError):
+    except BothendsError, ImportError:
         raise
     except Exception as error:
         user_frames = [frame for frame in traceback.extract_tb(error.__traceback__) if is_user_file(frame.filename)]

@@ -261,7 +261,7 @@ def _imported_by(module: ModuleType) -> Iterator[str]:
     """Yields the names in a module's import statements, also in those within functions."""
     try:
         tree = ast.parse(inspect.getsource(module))
-    except (OSError, SyntaxError):  # it has no source
+    except OSError, SyntaxError:  # it has no source
         return
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):

@@ -14,14 +14,12 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from itertools import islice
 from types import FrameType
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from bothends.explorer.world.boundaries import ARRIVALS, RELAY, Crash, Fault, FaultBoundary, FaultPointKind, Plan
 from bothends.explorer.world.turns import RacingMessageThread
 from bothends.testing.guard import SourceLocation
 from bothends.testing.stand_ins import RecordedExternalCall
-
-T = TypeVar("T")
 
 BOUNDARIES_MAX = 20_000
 """Largest number of boundaries in one run. A case with a few events has some hundreds."""
@@ -172,7 +170,7 @@ class FaultInjectingRunRecorder:
 
     # Boundaries
 
-    def through(
+    def through[T](
         self,
         kind: FaultPointKind,
         text: str,

@@ -18,7 +18,6 @@ from time import perf_counter
 from types import FrameType
 from typing import NamedTuple
 
-from bothends.base.system import garbage
 from bothends.explorer.world.boundaries import Crash
 from bothends.explorer.world.clock import SimulatedClock
 from bothends.explorer.world.recorder import EndlessRun, FaultInjectingRunRecorder
@@ -243,7 +242,6 @@ class DeterministicScheduler:
         self._clock.forward(wait.due_s - self._clock.passed_s)
         return actor
 
-    @garbage.pausing_collector()
     def _unscheduled_threads_work(self, *, is_patient: bool = False, only_users: bool = False) -> bool:
         """Returns whether a thread outside of the scheduler, such as one from before the check, runs the user's code or has
         just made progress. With ``is_patient``, a sleep counts as work, and a thread must be idle for a whole turn."""
@@ -272,12 +270,11 @@ def _waits(top: FrameType) -> bool:
     return top.f_code.co_filename in (threading.__file__, selectors.__file__) or _is_at(top, _LOCKING)
 
 
-@garbage.pausing_collector()
 def _is_locked_out(actor: ScheduledThread) -> bool:
     """Returns whether a thread seems blocked: it stays at a line that takes a lock, or in an idle event loop. This is a guess,
     since Python does not expose which threads wait."""
     frame = sys._current_frames().get(actor.ident or 0)
-    if frame is None or frame.f_code.co_filename.startswith((_EXPLORER, garbage.__file__)):
+    if frame is None or frame.f_code.co_filename.startswith(_EXPLORER):
         return False
     place = frame.f_code, frame.f_lasti
     if place != actor.place[0]:

@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from datetime import datetime
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from bothends.brokers.contract import StartAt, Subscription
 from bothends.core.consuming import DeliveryOutcome
@@ -52,8 +52,6 @@ from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.restores import DatabaseRestoreRecord
 from bothends.stores.steps import SqlExecutor, Steps, run
 from bothends.testing.guard import SideEffectGuardForTests, SourceLocation
-
-T = TypeVar("T")
 
 TAKE_MAX = 500
 LEASES_MAX = 64
@@ -225,7 +223,7 @@ class SimulatedConsumer:
         )
         self._subscription.poll(0, 0.0)
 
-    def ask(self, steps: Steps[T]) -> T:
+    def ask[T](self, steps: Steps[T]) -> T:
         """Runs the worker's maintenance statements, ``steps``, on a connection of their own. It connects again if that
         connection was lost."""
         if self._maintenance is None or not self._maintenance.usable():

@@ -34,7 +34,7 @@ class TaskCallErasureSearch:
             return None
         try:
             call = json.loads(record.value)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             call = None
         content = call if isinstance(call, dict) else {"args": record.value.decode(errors="replace")}
         return self.in_content(name_of(record)[1], record.origin.topic, content)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterator, Sequence
 from functools import partial
-from typing import TypeVar
 
 from bothends.admin.console import AdminDatabase
 from bothends.admin.keys import ConsumerReplyOutboxPair, answer, receiver_of
@@ -37,7 +36,6 @@ from bothends.stores.operations.key_rows import ConsumerOrderingKey
 from bothends.stores.outages import outage_rows
 from bothends.stores.steps import Steps
 
-T = TypeVar("T")
 _LOCK_S, _SILENT_S = 0.25, key_search.DUE_SOON_S / 2
 _MESSAGES_AT_ONCE = 100
 _RELAYED_TABLES: tuple[EventTable, ...] = ("outbox", "delayed", "held")
@@ -70,7 +68,7 @@ def give_up(search: ErasureKeySearch, survey: ErasureSearchResult) -> list[Unhan
     ]
 
 
-def _try(search: ErasureKeySearch, database: AdminDatabase, make: Callable[[], Steps[list[T]]]) -> list[T]:
+def _try[T](search: ErasureKeySearch, database: AdminDatabase, make: Callable[[], Steps[list[T]]]) -> list[T]:
     """Runs the steps in a transaction with a short lock timeout. Returns an empty list if a handler or a relay holds the locks
     for longer; the messages then stay unhandled, and are reported."""
 

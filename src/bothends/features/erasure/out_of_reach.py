@@ -89,7 +89,7 @@ def _retention(topic: ErasureTopicSearch) -> tuple[str, float | None]:
     try:
         broker = topic.console.answering_broker(topic.service)
         window = broker.window(topic.topic)
-    except (ConfigError, PublishError):
+    except ConfigError, PublishError:
         return "unknown: the broker cannot be queried", None
     if isinstance(broker, KeepsUnreadRecords) and (least_s := broker.keeps_read_s()) is not None:
         return f"for {_days(least_s)}, and until every group has read them", None

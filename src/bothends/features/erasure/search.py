@@ -10,7 +10,6 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import TypeVar
 
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.running import runs
@@ -84,7 +83,6 @@ _SAGA = (
 _AT_CELERY = "Celery's broker or one of its workers has the call; wait until it has ended, or revoke its task"
 _FOREIGN = "its consumer belongs to another application; name its topic with --topic"
 
-T = TypeVar("T")
 _Belongs = Callable[[Record, str], bool]
 
 
@@ -180,7 +178,7 @@ class ErasureKeySearch:
             if after is None:
                 return
 
-    def _rows(
+    def _rows[T](
         self, database: AdminDatabase, scan: ErasureTableScan, read: Callable[[Sequence[Ref]], Steps[list[T]]]
     ) -> Iterator[T]:
         for refs in self._scan(database, scan):

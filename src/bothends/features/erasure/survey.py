@@ -6,7 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 from bothends.admin.console import AdminDatabase
 from bothends.core.content_hash import key_digest
@@ -25,8 +25,6 @@ from bothends.stores.lost_events import received_manifests
 from bothends.stores.rows import queue_key
 from bothends.stores.sagas.instance import SagaStepRecord, message_id
 
-T = TypeVar("T")
-K = TypeVar("K", bound=Hashable)
 State = Literal["unpublished", "scheduled", "unread", "parked", "dead", "running", "awaited"]
 _CHUNK = 500
 _AUDITED_MAX = 1_000
@@ -203,11 +201,11 @@ class ErasureSearchResult:
         return counts
 
 
-def chunks(values: Sequence[T], size: int = _CHUNK) -> Iterator[Sequence[T]]:
+def chunks[T](values: Sequence[T], size: int = _CHUNK) -> Iterator[Sequence[T]]:
     return (values[begin : begin + size] for begin in range(0, len(values), size))
 
 
-def grouped(values: Iterable[T], by: Callable[[T], K]) -> dict[K, list[T]]:
+def grouped[T, K: Hashable](values: Iterable[T], by: Callable[[T], K]) -> dict[K, list[T]]:
     groups: dict[K, list[T]] = {}
     for value in values:
         groups.setdefault(by(value), []).append(value)

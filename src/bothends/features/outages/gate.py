@@ -10,7 +10,7 @@ import math
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from bothends.core.consuming import DeliveryOutcome, FailureDecision, KeyBlockReason
 from bothends.core.error_texts import describe_error
@@ -31,8 +31,6 @@ from bothends.stores.outages.outage_rows import CircuitBreakersSnapshot, digest_
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
-
-T = TypeVar("T")
 
 _TRIES_MAX = 20
 """The number of tries to update a circuit that other workers are updating at the same time. Giving up is harmless, because they
@@ -317,7 +315,7 @@ def _was_woken(delivery: Delivery) -> bool:
     return delivery.stored is not None and delivery.stored.reason == KeyBlockReason.WAITING.value
 
 
-def _as_bookkeeping(steps: Steps[T]) -> Steps[T]:
+def _as_bookkeeping[T](steps: Steps[T]) -> Steps[T]:
     """Executes statements on the circuits' table, and raises any error as StoreUnavailable, which does not use a message's
     retry."""
     try:

@@ -78,7 +78,7 @@ def _delay_s(retry_after: object, at: str) -> float:
         return bounded_delay_s(retry_after)
     try:
         return bounded_delay_s(mktime_tz(date) - datetime.fromisoformat(at).timestamp())
-    except (OverflowError, ValueError):  # the year is out of range
+    except OverflowError, ValueError:  # the year is out of range
         return 0.0
 
 

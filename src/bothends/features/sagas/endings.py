@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Generic
-
-from typing_extensions import TypeVar
+from typing import Any
 
 from bothends.base.events import describe
 from bothends.errors import ConfigError
@@ -14,15 +12,12 @@ from bothends.service.sagas.definition import SagaDefinition
 from bothends.service.sagas.values import unpack, unpack_state
 from bothends.stores.sagas.instance import EncodedSagaValue
 
-S = TypeVar("S", default=Any)
-M = TypeVar("M")
-
 
 class EmittedEventsNotStored(Exception):
     """An invariant has asked for events that a stored saga instance emitted earlier, whose content is not stored."""
 
 
-class SagaEnd(Generic[S]):
+class SagaEnd[S = Any]:
     """One way in which the instance ``key`` can end, after all late answers and compensations. ``status`` is
     ``finished`` or ``aborted``, and ``state`` is what its last handler has left. The lists that its methods return are in no
     particular order."""
@@ -40,7 +35,7 @@ class SagaEnd(Generic[S]):
         self._node = node
         self._emitted_before = emitted_before
 
-    def done(self, command: type[M]) -> list[M]:
+    def done[M](self, command: type[M]) -> list[M]:
         """Returns the steps of the class ``command`` that were carried out and not undone. Raises ConfigError if
         ``command`` is not a step of the saga."""
         if describe(command).type not in self._saga.steps:
@@ -50,19 +45,19 @@ class SagaEnd(Generic[S]):
             )
         return _select(command, (step.command for step in self._node.instance.steps if step.status == "done"))
 
-    def undos(self, command: type[M]) -> list[M]:
+    def undos[M](self, command: type[M]) -> list[M]:
         """Returns the compensations of the class ``command`` that were carried out."""
         self.has_shown_undos = True
         return _select(command, (step.undo for step in self._node.instance.steps if step.undo and step.status == "undone"))
 
-    def emitted(self, event: type[M]) -> list[M]:
+    def emitted[M](self, event: type[M]) -> list[M]:
         """Returns the events of the class ``event`` that the saga has published."""
         if describe(event).type in self._emitted_before:
             raise EmittedEventsNotStored
         return _select(event, self._node.emitted)
 
 
-def _select(cls: type[M], messages: Iterable[EncodedSagaValue]) -> list[M]:
+def _select[M](cls: type[M], messages: Iterable[EncodedSagaValue]) -> list[M]:
     declared = describe(cls)
     in_order = sorted(messages, key=lambda message: message.body)
     return [unpack(message, declared) for message in in_order if message.type == declared.type]

@@ -25,7 +25,7 @@ def is_over(asked: Mapping[str, bytes], now: str, header: str = requests.DEADLIN
     """Returns whether a request with the headers ``asked`` has a deadline before ``now`` (RFC 3339)."""
     try:
         return datetime.fromisoformat(asked.get(header, b"").decode()) < datetime.fromisoformat(now)
-    except (ValueError, TypeError):  # The header is missing, or is not a time with a time zone.
+    except ValueError, TypeError:  # The header is missing, or is not a time with a time zone.
         return False
 
 
@@ -84,6 +84,6 @@ def waiting_commands(commands: Sequence[str], headers: Mapping[str, bytes]) -> l
     the ``commands`` of its own consumer, and those of its callers."""
     try:
         callers = msgspec.json.decode(headers.get(requests.WAITING, b"[]"), type=list[str])
-    except (msgspec.DecodeError, UnicodeError):  # another program's header of that name
+    except msgspec.DecodeError, UnicodeError:  # another program's header of that name
         callers = []
     return sorted({*callers, *commands})

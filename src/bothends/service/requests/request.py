@@ -190,7 +190,7 @@ class RequestReplyCall:
         fields that now hold their default value: any single such field, or the last few."""
         try:
             fields = _read_fields(self._body)
-        except (msgspec.DecodeError, UnicodeError):  # the body is no JSON object
+        except msgspec.DecodeError, UnicodeError:  # the body is no JSON object
             return
         defaults: list[str] = []
         for name in reversed(fields):

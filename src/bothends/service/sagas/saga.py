@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Generic
-
-from typing_extensions import TypeVar
+from typing import Any
 
 from bothends.base.codecs.requests import FailureReply, is_reply_topic
 from bothends.base.events import EventType, describe, find_event_type, is_event_like
@@ -16,11 +14,6 @@ from bothends.service.sagas.definition import NOTICES, SagaDefinition, SagaSampl
 from bothends.service.sagas.handler import SagaDeadlineMessage, handle
 from bothends.service.sagas.saga_context import SagaContext
 from bothends.service.sagas.values import pack_state
-
-S = TypeVar("S", default=Any)
-C = TypeVar("C")
-F = TypeVar("F", bound=Callable[[Any, SagaContext[Any]], None])
-P = TypeVar("P", bound=Callable[[Any], object])
 
 
 def define(service: str, name: str, state: Any, key: Any, replies: str | None, accepts: Any) -> SagaDefinition:
@@ -55,7 +48,7 @@ Failed = FailureReply
 ``Saga._subscribe``, ``health`` would report two applications during a rolling upgrade."""
 
 
-class Saga(Generic[S]):
+class Saga[S = Any]:
     """A process of several steps that are compensated if the process aborts. Create a saga with ``Service.saga``.
 
     A saga's handlers are functions ``(message, s)``, where ``s`` is a ``SagaContext``. The handlers must be pure: they must not
@@ -96,7 +89,7 @@ class Saga(Generic[S]):
         for cls in step.done + step.refused:
             self._add_message(cls, cls)
 
-    def starts(self, event: type[Any], *others: type[Any]) -> Callable[[F], F]:
+    def starts[F: Callable[[Any, SagaContext[Any]], None]](self, event: type[Any], *others: type[Any]) -> Callable[[F], F]:
         """Registers the handler that starts a saga instance, for the class ``event`` and any ``others``.
 
         If the instance has already started, the event goes to the handler that ``on`` has registered for its class. Without
@@ -107,7 +100,7 @@ class Saga(Generic[S]):
             describe(cls)
         return self._make_decorator(self.definition.starts, (event, *others))
 
-    def on(self, message: type[Any], *others: type[Any]) -> Callable[[F], F]:
+    def on[F: Callable[[Any, SagaContext[Any]], None]](self, message: type[Any], *others: type[Any]) -> Callable[[F], F]:
         """Registers a handler for running saga instances, for the class ``message`` and any ``others``. The classes can be
         replies, events, ``StepFailed``, ``TimedOut`` and ``AbortRequested``."""
         for cls in {message, *others}.difference(NOTICES):
@@ -133,7 +126,7 @@ class Saga(Generic[S]):
                 )
             self.definition.samples.append(SagaSampleMessages(messages, None if after is None else describe(after).type))
 
-    def sample_answers(self, command: type[C], answers: Callable[[C], Iterable[object]]) -> None:
+    def sample_answers[C](self, command: type[C], answers: Callable[[C], Iterable[object]]) -> None:
         """Gives ``bothends check`` a function ``answers`` that lists the receiver's possible replies to an instance of the
         class ``command``. Declared replies that the function omits are built from the command's fields."""
         describe(command)
@@ -141,14 +134,16 @@ class Saga(Generic[S]):
             _check_function(answers, "command")
         self.definition.sample_answers[command] = answers
 
-    def invariant(self, function: P) -> P:
+    def invariant[P: Callable[[Any], object]](self, function: P) -> P:
         """Registers a ``function`` that ``bothends check`` calls with each possible ``SagaEnd``. The invariant fails if the
         function raises an exception, or returns a false value other than None."""
         _check_function(function, "end")
         self.definition.invariants.append(function)
         return function
 
-    def _make_decorator(self, handlers: dict[type[Any], Any], classes: Sequence[type[Any]]) -> Callable[[F], F]:
+    def _make_decorator[F: Callable[[Any, SagaContext[Any]], None]](
+        self, handlers: dict[type[Any], Any], classes: Sequence[type[Any]]
+    ) -> Callable[[F], F]:
         def register(function: F) -> F:
             _check_function(function, "message", "s")
             for cls in classes:

@@ -8,10 +8,9 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import cached_property
 from operator import attrgetter
-from typing import Any, Generic, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from msgspec.structs import replace
-from typing_extensions import TypeVar
 
 from bothends.base.codecs.outbox_rows import LIMITS
 from bothends.base.events import describe
@@ -20,7 +19,6 @@ from bothends.service.sagas.definition import SagaDefinition, StepFailed, TimedO
 from bothends.service.sagas.values import pack_outgoing
 from bothends.stores.sagas.instance import EncodedSagaValue, SagaEventWait, SagaInstanceState, SagaStepRecord, digest_of
 
-S = TypeVar("S", default=Any)
 STEPS_MAX = 1_000
 _NEVER = timedelta(days=36_500)
 """The withdrawal time that is sent for a step that has an undo and is never withdrawn. It makes the receiver record each run,
@@ -110,7 +108,7 @@ class SagaStateChange:
         )
 
 
-class SagaContext(Generic[S]):
+class SagaContext[S = Any]:
     """The ``s`` argument of a saga handler, which gives access to one saga instance. ``key`` is the instance's key, as a
     string. You can modify ``state``, or assign a new object to it.
 

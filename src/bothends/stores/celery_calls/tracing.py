@@ -93,7 +93,7 @@ def _task_id_of_call(body: bytes) -> object:
     try:
         first_message = msgspec.msgpack.decode(body)[3][0]
         return json.loads(first_message[1])["correlation_id"]
-    except (msgspec.DecodeError, ValueError, LookupError, TypeError):
+    except msgspec.DecodeError, ValueError, LookupError, TypeError:
         return None
 
 
@@ -115,5 +115,5 @@ def letters_of_task(admin: AdminSteps, consumer: int, task_id: str) -> Steps[lis
 def _task_id_of_letter(body: bytes) -> object:
     try:
         return json.loads(body)["options"]["task_id"]
-    except (ValueError, LookupError, TypeError, RecursionError):
+    except ValueError, LookupError, TypeError, RecursionError:
         return None

@@ -205,12 +205,11 @@ def begin(admin: AdminSteps, source: str, id: str, *, is_marked: bool = True) ->
     key = "unique_key" if is_marked else "null"
     query = f"update {{s}}.tasks set unique_key = {key} where {_ONE}"
     result = yield from admin.change_returning(query, returning="state, outcome", id=id, source=source)
-    state: str
     state, outcome = result.rows[0] if result.rows else ("open", None)
     if _was_discarded(state, outcome):
         yield admin.change(f"update {{s}}.tasks set state = 'open', outcome = null where {_ONE}", id=id, source=source)
         return True
-    return state == "open"
+    return bool(state == "open")
 
 
 def _was_discarded(state: str, outcome: str | None) -> bool:

@@ -1,7 +1,7 @@
 """Finds the rows of some events, or of one key, in all tables of a database."""
 
 from collections.abc import Sequence
-from typing import Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 import msgspec
 
@@ -138,9 +138,6 @@ class EventFoundByKey(NamedTuple):
     where: str
 
 
-_NamedRow = TypeVar("_NamedRow", TracedOutboxRow, ParkedMessageLookupRow, DeadLetterLookupRow)
-
-
 # Events by id
 
 
@@ -221,7 +218,7 @@ def effect_rows(texts: SqlBuilder, consumer: int, ids: Sequence[str]) -> Steps[l
     return [ExternalCallStatusRow._make(row) for row in result.rows]
 
 
-def _with_task_name(row: _NamedRow) -> _NamedRow:
+def _with_task_name[NamedRow: (TracedOutboxRow, ParkedMessageLookupRow, DeadLetterLookupRow)](row: NamedRow) -> NamedRow:
     """Replaces the field ``name``, which ``of_task`` has read, by the task's name."""
     return row._replace(name=name_in(row.type, row.name) if row.name else None)
 

@@ -331,7 +331,7 @@ class _PostgresqlConnectionBase:
         that they have begun is rolled back."""
         try:
             result: SqlResult = yield partial(self._at_once, statements, place)
-        except (Exception, asyncio.CancelledError):
+        except Exception, asyncio.CancelledError:
             if statements[0] is BEGIN:
                 yield self.rollback
             raise

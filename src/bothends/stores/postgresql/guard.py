@@ -464,7 +464,7 @@ def _foreign_cursor(sending: Any) -> Any:
     return None if isinstance(cursor, _OURS) else cursor
 
 
-def _in_a_transaction(driver: Any, pooler: PgBouncerSessionState, sending: Any, altering: Any) -> Generator[Any, Any, None]:
+def _in_a_transaction(driver: Any, pooler: PgBouncerSessionState, sending: Any, altering: Any) -> Generator[Any, Any]:
     """Runs the statement of ``sending`` in a transaction with the settings recorded so far, and then resets the session.
     Records the statement as a new setting if ``altering``, its cursor, is given."""
     try:
@@ -487,5 +487,5 @@ def _sent_by(cursor: Any) -> BoundSqlStatement:
     return BoundSqlStatement(sent.query, values, sent.types, sent.formats)
 
 
-def _run(driver: Any, *statements: Sql | BoundSqlStatement) -> Generator[Any, Any, None]:
+def _run(driver: Any, *statements: Sql | BoundSqlStatement) -> Generator[Any, Any]:
     yield from SqlPipelineSender(driver).send(statements)

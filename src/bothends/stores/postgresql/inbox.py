@@ -233,7 +233,7 @@ class PostgresqlInbox(PostgresqlWaitQueues, PostgresqlRateLimits, InboxSteps):
         # The function returns null instead of the ids if every message was new.
         fresh = zip(sources, ids, strict=True) if new_ids is None else zip(new_sources, new_ids, strict=True)
         # It also returns null instead of the keys if too many are blocked; the caller then looks up those of its batch.
-        waiting = frozenset(map(OrderingKey, topics, keyed, keys)) if keys is not None else None
+        waiting = frozenset(map(OrderingKey, topics, keyed, keys, strict=True)) if keys is not None else None
         return InboxAdmission(set(fresh), transaction, waiting)
 
     def settings_back(self, first: Sql | None) -> Steps[bool]:

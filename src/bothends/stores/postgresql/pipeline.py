@@ -99,7 +99,7 @@ class HandlerWritePipeline:
         self._connection.write_error = error = PipelineGivenUp("the handler reads a pipelined write's result, such as rowcount")
         raise error
 
-    def sending(self) -> Generator[Any, Any, None]:
+    def sending(self) -> Generator[Any, Any]:
         """Sends the queued writes, and raises the error of the first that fails. This is a generator for psycopg's ``wait``."""
         pgconn = self._connection.pgconn
         failed = None

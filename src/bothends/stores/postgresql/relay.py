@@ -72,7 +72,8 @@ class RelayBinaryConnection(psycopg.Connection[Any]):
 
     @classmethod
     def connect(cls, conninfo: str = "", **options: Any) -> Self:
-        return super().connect(conninfo, **{"prepare_threshold": None} | options)
+        options.setdefault("prepare_threshold", None)
+        return super().connect(conninfo, **options)
 
 
 class _PendingQueryResult:

@@ -55,8 +55,7 @@ class GuardedSqliteConnection(Guard, sqlite3.Connection):
 
     _attribute_names = ("row_factory", "text_factory")
     isolation_level = _read_only("isolation_level")
-    if hasattr(sqlite3.Connection, "autocommit"):  # from Python 3.12 on
-        autocommit = _read_only("autocommit")
+    autocommit = _read_only("autocommit")
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)

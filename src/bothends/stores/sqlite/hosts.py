@@ -75,7 +75,7 @@ def _read(database: str) -> dict[tuple[str, int], StartMarkerCallInfo | None]:
     try:
         noted = json.loads(Path(database + _SUFFIX).read_bytes()) if database else []
         return {(worker, run): StartMarkerCallInfo.decoded(call) for worker, run, call in noted}
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return {}
 
 

@@ -6,7 +6,7 @@ the look-up of blocked keys, and no lock needs a timeout of its own.
 
 import os
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from bothends.stores.common.inbox import InboxSteps
 from bothends.stores.common.parked_messages import KEY, LETTER, MESSAGE, PARKED, key_values, message_values
@@ -24,8 +24,6 @@ from bothends.stores.sqlite.connection import BUSY_TIMEOUT_MS
 from bothends.stores.sqlite.dialect import NOW
 from bothends.stores.steps import Sql, Steps
 
-T = TypeVar("T")
-
 _CHUNK = 500
 _SEEN_EVERY_S = 10.0
 """Seconds between two heartbeats of a worker that has nothing else to write, since each one costs a flush to disk."""
@@ -39,7 +37,7 @@ def _named(columns: str) -> str:
     return ", ".join(f":{name}" for name in columns.split(", "))
 
 
-def _unless_locked(steps: Steps[T]) -> Steps[T | None]:
+def _unless_locked[T](steps: Steps[T]) -> Steps[T | None]:
     """Runs ``steps``, or returns None at once if another connection has the write lock."""
     yield Sql("pragma busy_timeout = 0", rows=False)
     try:

@@ -7,7 +7,7 @@ import hashlib
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 import pytest
 
@@ -33,9 +33,6 @@ from bothends.stores.rows import BlockedKey, OrderingKey, ParkedOrDeadMessage, p
 from bothends.stores.steps import Sql, SqlExecutor, Steps, run
 from bothends.testing.clock import clock_forward, earlier, table
 from bothends.testing.conformance.members import WITHIN_S, until
-
-T = TypeVar("T")
-Test = TypeVar("Test", bound=Callable[..., None])
 
 LEASE_S = 600.0
 """A lease duration longer than any test, so a lease only expires when the test advances the clock."""
@@ -72,7 +69,7 @@ _EMPTIED = (
 )
 
 
-def concerns(**capabilities: bool) -> Callable[[Test], Test]:
+def concerns[Test: Callable[..., None]](**capabilities: bool) -> Callable[[Test], Test]:
     """Marks a conformance test as applying only to stores whose dialect has these capabilities. Suites for other stores omit
     the test, and so do suites that declare no dialect."""
 
@@ -91,7 +88,7 @@ def added(derived_id: str | None = None, key: str | None = "17", body: object = 
 
 
 @contextmanager
-def waiting(work: Work, action: Callable[[], T]) -> Iterator[Future[T]]:
+def waiting[T](work: Work, action: Callable[[], T]) -> Iterator[Future[T]]:
     """Runs ``action`` in a thread, and asserts that it is blocked in the database when the block starts. Yields a future that
     has the result after the block. On an error, the statement running on ``work`` is cancelled."""
     with ThreadPoolExecutor(1) as pool:
@@ -137,10 +134,10 @@ class Work:
         self.connection: Connection = store.connect(name="conformance", factory=factory)
         self.executor: SqlExecutor = self.connection
 
-    def do(self, steps: Steps[T]) -> T:
+    def do[T](self, steps: Steps[T]) -> T:
         return run(steps, self.executor)
 
-    def transact(self, steps: Steps[T]) -> T:
+    def transact[T](self, steps: Steps[T]) -> T:
         """Runs steps in a transaction."""
         with self.transaction():
             return self.do(steps)

@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from functools import partial
 from io import FileIO
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from bothends.testing.guard import (
     RefusedSideEffect,
@@ -36,8 +36,6 @@ from bothends.testing.guard import (
 )
 from bothends.testing.kernel import seccomp
 from bothends.testing.patches import replacing
-
-T = TypeVar("T")
 
 _ADVICE = (
     "only the kernel sandbox detected this action, so no stand-in could be used; move this action into a separate function or "
@@ -235,7 +233,7 @@ class SeccompGuard:
             self._exemptions.is_exempt = False
             self._send("restrict")
 
-    def exempting(self, function: Callable[..., T]) -> Callable[..., T]:
+    def exempting[T](self, function: Callable[..., T]) -> Callable[..., T]:
         def call(*arguments: object, **options: object) -> T:
             with self.exempt():
                 return function(*arguments, **options)
@@ -243,7 +241,7 @@ class SeccompGuard:
         return call
 
     @types.coroutine
-    def exempt_steps(self, steps: Coroutine[Any, Any, T] | Generator[Any, Any, T]) -> Generator[Any, Any, T]:
+    def exempt_steps[T](self, steps: Coroutine[Any, Any, T] | Generator[Any, Any, T]) -> Generator[Any, Any, T]:
         """Exempts a coroutine or generator from the sandbox while it runs, but not what its thread does while it is
         suspended."""
         resume: Callable[[Any], Any] = steps.send
@@ -260,7 +258,7 @@ class SeccompGuard:
             except BaseException as error:
                 resume, value = steps.throw, error
 
-    def _exempting_own_name(self, look_up: Callable[[str], T]) -> Callable[[str], T]:
+    def _exempting_own_name[T](self, look_up: Callable[[str], T]) -> Callable[[str], T]:
         """Wraps a DNS lookup function so that looking up this machine's own name is allowed. Every email needs that name for
         its ``Message-ID``."""
         return lambda name: (self.exempting(look_up) if name == socket.gethostname() else look_up)(name)

@@ -286,7 +286,7 @@ class _SeccompSupervisor:
         arrived or its thread has ended."""
         try:
             fcntl.ioctl(self._listener, request, buffer)
-        except (FileNotFoundError, InterruptedError):
+        except FileNotFoundError, InterruptedError:
             return False
         return True
 

@@ -50,7 +50,7 @@ async def _call_and_await(call: Callable[[], Any]) -> Any:
 
 
 @types.coroutine
-def _await_step_by_step(coroutine: Coroutine[Any, Any, None], run: Callable[..., Any]) -> Generator[Any, Any, None]:
+def _await_step_by_step(coroutine: Coroutine[Any, Any, None], run: Callable[..., Any]) -> Generator[Any, Any]:
     """Awaits a coroutine, and executes each of its steps by calling ``run(step, value)``."""
     step: Callable[[Any], Any] = coroutine.send
     value: Any = None
@@ -100,7 +100,7 @@ class AsyncHandlerRunner(HandlerRunnerBase[AsyncConnection]):
         try:
             await self.connect()
             await _await_step_by_step(drive_async(commands, self.perform), self._measure_cpu_time)
-        except (Released, ExtraConnectionFailed):
+        except Released, ExtraConnectionFailed:
             raise
         except BaseException as error:
             if self.config.store.dialect.has_server or isinstance(error, RunAbandoned):

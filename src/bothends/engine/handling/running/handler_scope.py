@@ -203,7 +203,9 @@ class HandlerScope:
 
     def _buffer_reply(self, row: OutboxRow) -> None:
         source, id = self._delivery.name
-        reply = BufferedReply(**asdict(row) | {"source": source, "id": id}, key_digest=digest_keys(self._delivery))
+        values = asdict(row)
+        values.update(source=source, id=id)
+        reply = BufferedReply(**values, key_digest=digest_keys(self._delivery))
         self._buffer_outbox_row(reply)
 
     def _buffer_outbox_row(self, row: OutboxRow) -> None:

@@ -17,13 +17,11 @@ import warnings
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import cache, lru_cache, wraps
-from typing import Any, TypeVar
+from typing import Any
 
 from bothends.base.contexts import PURE_CALL, RUNNING, AsyncBatchContext, AsyncContext, BatchContext, Context
 from bothends.errors import NotAwaited
 from bothends.stores.caller_transaction import like_aiosqlite
-
-T = TypeVar("T")
 
 _AWAITED = (
     "execute",
@@ -65,7 +63,7 @@ _DROPPED = object()
 """A placeholder for a coroutine that was not awaited and is no longer available."""
 
 
-def _track_coroutine(call_name: str, coroutine: T) -> T:
+def _track_coroutine[T](call_name: str, coroutine: T) -> T:
     """Tracks a coroutine for the current run, so that a missing ``await`` is found, and returns it. ``call_name`` is how the
     handler would name the call."""
     run = RUNNING.get()
@@ -156,7 +154,7 @@ class AwaitTrackingContext(AsyncContext[Any]):
         return _track_coroutine("ctx.once", super().once(*arguments, **options))
 
 
-def watch(owner: T, called: str) -> T:
+def watch[T](owner: T, called: str) -> T:
     """Tracks the coroutines that the methods of ``owner`` return from now on, and those of its cursors and savepoints. Returns
     ``owner``. ``called`` is how the handler would name the object, for error texts."""
     base: Any = type(owner)

@@ -431,7 +431,7 @@ def _check_signature(name: str, call: Callable[[str], Any]) -> None:
         return  # ``inspect.signature`` costs as much as a statement
     try:
         signature = inspect.signature(call, follow_wrapped=False)  # a decorator may give the other arguments
-    except (TypeError, ValueError):  # some built-in functions have no signature
+    except TypeError, ValueError:  # some built-in functions have no signature
         return
     try:
         signature.bind("key")

@@ -7,12 +7,12 @@ connection_class ─▶ attach ─▶ BEGIN ─▶ enter ─▶ handler ─▶ f
 """
 
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeAlias
+from typing import Any
 
 from bothends.errors import ConfigError
 from bothends.stores.guard import Guard
 
-Done: TypeAlias = Awaitable[None] | None
+type Done = Awaitable[None] | None
 """The result of a method that may wait: a coroutine if the handlers are coroutines, else None."""
 
 

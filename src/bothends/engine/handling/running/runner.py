@@ -41,7 +41,7 @@ class SyncHandlerRunner(HandlerRunnerBase[Connection]):
         try:
             self.connect()
             drive(commands, self.perform)
-        except (Released, ExtraConnectionFailed):
+        except Released, ExtraConnectionFailed:
             raise
         except BaseException:
             if self.config.store.dialect.has_server:

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, ClassVar, Generic, Protocol, TypeVar
+from typing import Any, ClassVar, Protocol
 
 from bothends.engine.handling.running.missing_awaits import watch
 from bothends.engine.handling.running.orm import OrmAdapter
@@ -34,8 +34,6 @@ from bothends.stores.connection import AsyncConnection, Connection, DriverTransa
 from bothends.stores.guard import NOBODY, ConnectionGuardPhase, Guard, guard_of
 from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.steps import Calls, SqlExecutor, Steps
-
-K = TypeVar("K", bound=Connection | AsyncConnection, covariant=True)
 
 
 class RunAndCommitFencingCheck:
@@ -117,7 +115,7 @@ class RunAndCommitFencingCheck:
 
 
 @dataclass(frozen=True, slots=True)
-class ConnectionWithOrmAdapter(Generic[K]):
+class ConnectionWithOrmAdapter[K: Connection | AsyncConnection]:
     """An open connection with its guard, and the ORM that is attached to it."""
 
     connection: K
@@ -177,7 +175,7 @@ class ConnectionBorrowerProtocol(Protocol):
         may get a new loan meanwhile."""
 
 
-class HandlerConnectionManager(ABC, Generic[K]):
+class HandlerConnectionManager[K: Connection | AsyncConnection](ABC):
     """Manages a runner's connection: opens or borrows one at a time, and replaces it when it is lost. Without a ``borrower``
     the runner keeps its connection."""
 
@@ -221,7 +219,7 @@ class HandlerConnectionManager(ABC, Generic[K]):
     @abstractmethod
     def pause(self, seconds: float) -> Any: ...
 
-    def _bind_guard(self, guard: Guard) -> None:
+    def _bind_guard(self, guard: Guard) -> None:  # noqa: B027
         """Prepares the guard of a connection that this runner has just obtained, for the current run."""
 
     def _suspend_timeout(self) -> AbstractContextManager[object]:

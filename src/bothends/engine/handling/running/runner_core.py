@@ -12,7 +12,7 @@ import traceback
 from abc import abstractmethod
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from bothends.base.contexts import RUNNING
 from bothends.core.consuming import members_of
@@ -61,10 +61,8 @@ from bothends.telemetry import logs, traces
 if TYPE_CHECKING:
     from bothends.integrations.sqlalchemy_writes import OutsideWrites
 
-K = TypeVar("K", bound=Connection | AsyncConnection)
 
-
-class HandlerRunnerBase(HandlerConnectionManager[K]):
+class HandlerRunnerBase[K: Connection | AsyncConnection](HandlerConnectionManager[K]):
     """The base class of the runners, which execute a handler transaction's commands on a connection and call the handlers
     there."""
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Generator, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec import Struct, field
 
@@ -19,9 +19,6 @@ from bothends.stores.steps import Sql, Steps
 if TYPE_CHECKING:
     from bothends.base.codecs.outbox_rows import OutboxRow
     from bothends.engine.handling.transactions.delivery import Delivery
-
-
-T = TypeVar("T")
 
 
 class ControlCommand(enum.Enum):
@@ -146,11 +143,11 @@ class HandlerResult(Struct):
         )
 
 
-Command: TypeAlias = (
+type Command = (
     "Sql | ControlCommand | SleepCommand | CallHandlerCommand | SendPipelinedWrites | BeginTransactionCommand"
     " | CommitCommand | RunHandlerAloneCommand | EndSuspectIsolationCommand"
 )
-Commands: TypeAlias = "Generator[Command, Any, T]"
+type Commands[T] = Generator[Command, Any, T]
 
 
 class Released(BothendsError):
@@ -176,7 +173,7 @@ class Superseded(BaseException):
     This is not an error, so ``except Exception`` must not catch it."""
 
 
-def begin_with(steps: Steps[T]) -> Commands[T]:
+def begin_with[T](steps: Steps[T]) -> Commands[T]:
     """Begins a transaction together with the first statement of ``steps``, then runs the other ones. Returns the result
     of ``steps``."""
     try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from itertools import chain
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from bothends.core.consuming import is_not_sent
 from bothends.core.message_names import subtype_of
@@ -34,8 +34,6 @@ from bothends.engine.handling.transactions.verdict import (
 from bothends.errors import StoreUnavailable, Undecodable
 
 DEADLOCK = "its transaction was aborted by a deadlock"
-T = TypeVar("T")
-W = TypeVar("W", bound=PendingOutcomeWrites)
 
 _OVERTIME_FACTOR = 2
 """A transaction ends early if it takes this many times as long as it should. Smaller delays are accepted, since one more
@@ -139,7 +137,7 @@ class HandlerCaller:
         self._handler_overran = False
         self.disconnected_while_cancelling = False
 
-    def call_all(
+    def call_all[W: PendingOutcomeWrites](
         self,
         runs: Sequence[Delivery],
         writes: W,
@@ -232,7 +230,7 @@ class HandlerCaller:
         self.succeeded_count += len(deliveries)
         return called
 
-    def execute_afterwards(self, steps: Commands[T]) -> Commands[T]:
+    def execute_afterwards[T](self, steps: Commands[T]) -> Commands[T]:
         """Executes the worker's own SQL after the handlers have run. An error there may have been caused by any message of the
         transaction, and is raised as the verdict for that case."""
         try:
@@ -313,7 +311,7 @@ def may_call_user_code(delivery: Delivery) -> bool:
     return delivery.on_dead is not None and delivery.on_dead.is_due
 
 
-def grouped(items: Iterable[tuple[T, Hashable, Hashable | None]]) -> list[list[T]]:
+def grouped[T](items: Iterable[tuple[T, Hashable, Hashable | None]]) -> list[list[T]]:
     """Groups items into handler calls, and returns the groups in the order in which they must be handled.
 
     Each item is given as (item, key, handler). Items of the same handler share a group, and an item whose handler is None gets

@@ -13,7 +13,7 @@ import enum
 from asyncio import CancelledError
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from bothends.core.consuming import FailureDecision, HandlerStuck, HandlerTimeout, SwallowedError
 from bothends.core.error_texts import describe_error
@@ -31,8 +31,6 @@ from bothends.stores.faults import (
     sqlstate_of,
     within,
 )
-
-E = TypeVar("E", bound=BaseException)
 
 TRANSACTION_ENDED = "BE001"
 """SQLSTATE with which the database refuses a COMMIT that is not the worker's, and a commit check in a transaction that is
@@ -314,7 +312,7 @@ def _describe_driver_error(error: BaseException | None) -> str:
     return describe_error(getattr(driver_error, "orig", None) or driver_error)
 
 
-def with_cause(made: E, cause: BaseException | None) -> E:
+def with_cause[E: BaseException](made: E, cause: BaseException | None) -> E:
     """Sets ``cause`` as the ``__cause__`` of an exception, and returns that exception."""
     made.__cause__ = cause
     return made

@@ -9,7 +9,6 @@ import enum
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TypeVar
 
 from bothends.base.system.wakeup import RelayWakeUpSocket
 from bothends.core.relay_rules import EVERY_LANE
@@ -41,7 +40,6 @@ from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps, lsn_text
 from bothends.stores.steps import StepFunctionRunner
 from bothends.telemetry import logs
 
-T = TypeVar("T")
 _log = logs.get("relay")
 
 WATCH_S = 5.0
@@ -257,7 +255,7 @@ class WalSource(OutboxTableSource):
                 self._position = reader.position
                 self._failures = 0
 
-    def _call_or_fall_back(self, action: Callable[[], T]) -> T | None:
+    def _call_or_fall_back[T](self, action: Callable[[], T]) -> T | None:
         """Calls ``action`` and returns its result. If the log cannot be read, handles the error, usually by falling back to
         polling, and returns None.
 

@@ -371,7 +371,7 @@ def _refuse_unknown() -> None:
     if missing:
         raise ConfigError(
             f"the crash explorer does not support psycopg {psycopg.__version__}, which no longer has {missing[0]}; psycopg "
-            "3.2 and 3.3 up to 3.3.10 work: install one of these, or explore with --database sqlite:// (database= in Python)"
+            "3.2 and 3.3 up to 3.3.11 work: install one of these, or explore with --database sqlite:// (database= in Python)"
         )
 
 

@@ -12,7 +12,7 @@ import time
 import weakref
 from collections.abc import Callable, Coroutine
 from functools import cache, partial
-from typing import Any, TypeVar
+from typing import Any
 
 from bothends.explorer.databases.connections import (
     SETTING_UP,
@@ -33,9 +33,6 @@ from bothends.testing.guard import OutsideRefused
 
 _TRIES = 50
 """How many times a statement tries to get a lock within the busy timeout."""
-
-
-C = TypeVar("C", bound="FaultySqliteConnection | FaultyAiosqliteConnection")
 
 
 def broken_sqlite(*, lost: bool) -> sqlite3.Error:
@@ -311,7 +308,7 @@ class FaultySqliteStore:
         await driver._execute(self._prepare, driver._conn)  # runs in aiosqlite's thread
         return self._kept(FaultyAiosqliteConnection(inner, self._scene))
 
-    def _kept(self, connection: C) -> C:
+    def _kept[C: FaultySqliteConnection | FaultyAiosqliteConnection](self, connection: C) -> C:
         self._open.append((self._scene.recording.process, connection))
         return connection
 
