@@ -17,7 +17,7 @@ from tests.brokers.mosquitto import plain
 
 GARBAGE = [b"[", b"null", b"\xff", b"[1]", b"[" * 5_000 + b"]" * 5_000]
 TOPICS = [("a\0", 1), ("\ud800", 1), ("", 1), ("a" * 6_000, 1), (7, 1), ("a", 0), ("a", 10**9), ("a", 10**400), ("a", "1")]
-DEEP = b'{"id": "a", "partitions": 1, "later": %b}' % GARBAGE[-1]
+DEEP = b'{"id": "a", "partitions": 1, "later": %b}' % (b"[" * 500_000 + b"]" * 500_000)
 OBJECTS = [*GARBAGE, DEEP, *(json.dumps({"id": id, "partitions": count}).encode() for id, count in TOPICS)]
 
 

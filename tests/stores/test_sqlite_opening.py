@@ -15,7 +15,9 @@ import pytest
 from bothends.base.system import sqlite_wal
 from bothends.brokers.embedded import SqliteLogConnection
 from bothends.errors import StoreUnavailable
+from bothends.stores import open_store
 from bothends.stores.sqlite.connection import connect, connect_async
+from bothends.stores.steps import Sql, run
 
 
 def open_store_file(path: Path) -> None:
@@ -58,3 +60,10 @@ def test_whoever_changes_a_new_file_is_waited_for(
 def test_a_folder_that_is_not_there_is_said_at_once(tmp_path: Path) -> None:
     with pytest.raises(StoreUnavailable, match="check that the folder exists"):
         connect(f"sqlite:///{tmp_path}/no/where.db")
+
+
+def test_a_connection_can_be_told_to_wait_only_briefly_for_the_write_lock(tmp_path):
+    store = open_store(f"sqlite:///{tmp_path}/shop.db")
+    with closing(store.connect()) as connection:
+        run(store.admin.limit_write_wait(0.25), connection)
+        assert connection.execute(Sql("pragma busy_timeout")).rows == [(250,)]

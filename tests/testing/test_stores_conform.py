@@ -100,7 +100,8 @@ def test_each_test_says_what_its_failure_means(suite: type) -> None:
 
 
 ELSEWHERE = {
-    "AdminSteps": {"recent_times", "slots", "lock_ahead", "prepare"},  # through admin.status and stores.schema
+    # through admin.status and stores.schema; tests/stores/test_sqlite_opening.py: only SQLite has one write lock
+    "AdminSteps": {"recent_times", "slots", "lock_ahead", "prepare", "limit_write_wait"},
     # tests/stores/test_hosts.py, tests/engine/worker/test_host.py: the defaults are made of steps that the suite calls
     "HostSteps": {"report", "checked", "with_open_manifests", "receive_heartbeats"},
     "InboxSteps": {"settings_back"},  # tests/engine/worker: each database has its own settings

@@ -12,6 +12,7 @@ from contextlib import closing, contextmanager
 from contextvars import copy_context
 from datetime import timedelta
 from functools import partial
+from multiprocessing import get_context
 from multiprocessing.pool import ThreadPool
 from unittest.mock import patch
 
@@ -96,7 +97,10 @@ def test_an_event_of_the_handlers_own_thread_is_not_doubled_by_a_call_that_ran_m
 
 
 @pytest.mark.parametrize("starter", ["thread", "thread of a thread", "new pool", "running pool", "callback", "ThreadPool"])
-def test_equal_events_inside_and_after_a_call_stay_two_on_any_thread(desk, starter, caplog):
+def test_equal_events_inside_and_after_a_call_stay_two_on_any_thread(desk, starter, caplog, monkeypatch):
+    # With the default start method, even a pool of threads starts a process that stays until Python ends.
+    monkeypatch.setattr("multiprocessing.pool.get_context", lambda: get_context("fork"))
+
     def on_thread(work):
         thread = threading.Thread(target=work)
         thread.start()

@@ -1,6 +1,7 @@
 """Workers of two releases must give an application the same label, or ``health`` takes them for two applications.
 
-The label has a checksum of the names in each handler's code, and bothends writes some handlers itself.
+The label has a checksum of the names in each handler's code, and bothends writes some handlers itself. The expected
+labels are those that release 0.4.0 gives on the same version of Python.
 """
 
 import subprocess
@@ -28,7 +29,7 @@ def begin(event, ctx):
 
 def test_the_consumer_of_replies_keeps_its_label():
     [replies] = Service("shop", replies="shop.replies").consumers.values()
-    assert application_of(replies) == "replies.py:declare_replies.<locals>.store_reply #1bf91cb0"
+    assert application_of(replies) == "replies.py:declare_replies.<locals>.store_reply #c3677484"
 
 
 def test_a_saga_keeps_its_label():

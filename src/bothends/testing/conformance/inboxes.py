@@ -426,6 +426,17 @@ class ManualInboxConformance(StoreConformanceBase):
         with work.transaction():
             assert _add(work) == ExistingInboxRow("p", b"hash", b"1")
 
+    def test_the_parameters_of_a_key_find_its_inbox_row(self, work: Work) -> None:
+        """Fails: a Celery call that has already taken effect is not recognised by its inbox row."""
+        query = (
+            "select hash from {s}.inbox where id = :id and source = :source "
+            "and consumer = (select id from {s}.consumers where group_name = :group)"
+        )
+        with work.transaction():
+            _add(work)
+        found = work.store.admin.sql(query, **work.store.markers.parameters(_INBOX_KEY))
+        assert [bytes(hash) for (hash,) in work.executor.execute(found).rows] == [b"hash"]
+
     def test_a_worker_takes_over_the_rows_of_a_loop(self, work: Work) -> None:
         """Fails: after an application moves from its own consume loop to a worker, all old messages take effect again."""
         with work.transaction():
