@@ -21,9 +21,11 @@ class _DeprecatedRetryMode:
     def __get__(self, retry: object, owner: type) -> str:
         if retry is None:
             return _OWN["park"]
-        if direct_user() not in ("dataclasses", "inspect", *TOOLS):
+        if "mode" not in vars(retry):  # msgspec builds a Retry without ``__init__``, and then looks for the unset fields
+            vars(retry)["mode"] = NOT_GIVEN
+        elif direct_user() not in ("dataclasses", "inspect", *TOOLS):
             warn("Retry.mode")
-        return _OWN[vars(retry).get("mode", "park")]
+        return _OWN[vars(retry)["mode"]]
 
     def __set__(self, retry: object, mode: object) -> None:
         if not isinstance(mode, str) or mode not in _OWN:

@@ -11,7 +11,7 @@ from uuid import UUID
 
 import fastavro
 import pytest
-from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format, wrappers_pb2
 from pydantic import AfterValidator, Base64Bytes, ConfigDict, create_model
 
 from bothends import InvalidEvent, Message, Service, event
@@ -21,6 +21,9 @@ from bothends.base.codecs.outbox_rows import outbox_row
 from bothends.base.events import describe
 from bothends.errors import Undecodable
 from bothends.testing import Harness
+
+# Python announces that it will refuse or drop the characters of the other Base64 alphabet.
+pytestmark = pytest.mark.filterwarnings("error:invalid character .* Base64")
 
 KINDS = {
     "dataclass": None,
@@ -204,3 +207,32 @@ def test_without_a_registry_only_another_message_of_our_own_file_is_refused(capl
         [dead] = h.settle().dead
     assert "registry_url" in dead.error
     assert (seen, caplog.text.count("protobuf_unchecked")) == ([cls(2)] * 2, 1)
+
+
+BLOBS = """
+name: 'blobs.proto' syntax: 'proto3' dependency: 'google/protobuf/wrappers.proto'
+message_type {
+    name: 'Blobs'
+    field {name: 'one' number: 1 type: TYPE_BYTES}
+    field {name: 'note' number: 2 type: TYPE_STRING}
+    field {name: 'parts' number: 3 label: LABEL_REPEATED type_name: 'Part'}
+    field {name: 'named' number: 4 label: LABEL_REPEATED type_name: 'NamedEntry'}
+    field {name: 'wrapped' number: 5 type_name: '.google.protobuf.BytesValue'}
+    nested_type {
+        name: 'NamedEntry' options {map_entry: true}
+        field {name: 'key' number: 1 type: TYPE_STRING} field {name: 'value' number: 2 type: TYPE_BYTES}
+    }
+}
+message_type {name: 'Part' field {name: 'many' number: 1 label: LABEL_REPEATED type: TYPE_BYTES}}
+"""
+
+
+def test_protobuf_gets_bytes_in_the_alphabet_that_it_decodes() -> None:
+    pool = descriptor_pool.DescriptorPool()
+    pool.AddSerializedFile(wrappers_pb2.DESCRIPTOR.serialized_pb)
+    pool.Add(text_format.Parse(BLOBS, descriptor_pb2.FileDescriptorProto()))
+    message = message_factory.GetMessageClass(pool.FindMessageTypeByName("Blobs"))
+    part, blob = make_dataclass("Part", [("many", list[bytes])]), b"\xfb\xff\xfe"
+    cls = declared("dataclass", message, one=bytes, note=str, parts=list[part], named=dict[str, bytes], wrapped=bytes | None)
+    for value in (cls(blob, "+/", [part([blob])], {"+/": blob}, blob), cls(blob, "", [], {}, None)):
+        assert sent(value, cls) == value

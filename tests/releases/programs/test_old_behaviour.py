@@ -277,5 +277,8 @@ async def test_a_worker_logs_that_a_failure_no_longer_blocks_its_partition(tmp_p
     assert sum(text.startswith("retry_mode_ignored") for text in caplog.messages) == lines
 
 
-def test_msgspec_reads_a_retry_from_settings():
-    assert msgspec.convert({"attempts": 3}, Retry).attempts == 3
+def test_msgspec_reads_a_retry_from_settings(recwarn):
+    retry = msgspec.convert({"attempts": 3}, Retry)
+    assert (retry.attempts, msgspec.to_builtins(retry)["attempts"], recwarn.list) == (3, 3, [])
+    with pytest.warns(DeprecationWarning, match="Retry.mode"):
+        assert retry.mode == "park"

@@ -34,6 +34,7 @@ _WRITERS: dict[str, Callable[[bytes], object]] = {
     "text": bytes.decode,
 }
 """For each encoding, converts bytes to the value from which msgspec writes that encoding."""
+_FROM_URL = str.maketrans("-_", "+/")
 _EVERY = None
 """The step of a path that stands for every item of a list or dict."""
 _Path = tuple[str | None, ...]
@@ -127,7 +128,7 @@ def _rewritten(value: Any, path: _Path, form: str, write: Callable[[bytes], obje
     if not path:
         if not isinstance(value, str):
             return value
-        return write(value.encode() if form == "text" else base64.b64decode(value, b"-_", validate=True))
+        return write(value.encode() if form == "text" else base64.b64decode(value.translate(_FROM_URL), validate=True))
     step = path[0]
     rest = path[1:]
     if isinstance(value, dict):

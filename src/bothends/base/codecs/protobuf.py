@@ -2,6 +2,7 @@
 
 import base64
 import io
+import json
 import re
 from collections.abc import Iterator
 from functools import lru_cache
@@ -18,6 +19,7 @@ from bothends.core.compatibility import Schema, alternatives
 from bothends.errors import ConfigError, Undecodable
 
 _WELL_KNOWN = "google/protobuf/"
+_TO_URL = str.maketrans("+/", "-_")
 _TOKEN = re.compile(r"""//[^\n]*|/\*.*?(?:\*/|\Z)|"(?:[^"\\]|\\.)*+"?|'(?:[^'\\]|\\.)*+'?|([\w.]+|[{}])""", re.DOTALL)
 
 
@@ -46,8 +48,11 @@ class ProtobufFormat:
         self._indexes = [index]
         self._messages = len(file.message_type)
         self._floats = bool(re.search(r"\b(double|float|google)\b", self.text))
+        self._has_bytes = bool(re.search(r"\b(bytes|BytesValue)\b", self.text))
 
     def from_json(self, body: bytes) -> bytes:
+        if self._has_bytes and (b"+" in body or b"/" in body):
+            body = json.dumps(_with_url_alphabet(json.loads(body), self._message.DESCRIPTOR)).encode()
         return self._path + bytes(json_format.Parse(body, self._message()).SerializeToString(deterministic=True))
 
     def needs_schema(self, payload: bytes, *, ours: bool) -> Need:
@@ -181,6 +186,27 @@ def _entry(field: Any) -> Any:
     """Returns the field for the values of a map, or None if ``field`` is no map."""
     message = field.message_type
     return message.fields_by_name["value"] if message is not None and message.GetOptions().map_entry else None
+
+
+def _with_url_alphabet(value: Any, message: Any) -> Any:
+    """Rewrites the bytes in the parsed JSON of a message in Base64's URL alphabet. ``json_format`` uses the decoder for that
+    alphabet, which warns about ``+`` and ``/``, and will drop them in a future Python."""
+    if isinstance(value, str) and message.full_name == "google.protobuf.BytesValue":
+        return value.translate(_TO_URL)
+    if not isinstance(value, dict) or message.file.name.startswith(_WELL_KNOWN):
+        return value
+
+    def rewritten(item: Any, field: Any) -> Any:
+        if isinstance(item, list):
+            return [rewritten(member, field) for member in item]
+        if isinstance(item, dict) and (entry := _entry(field)) is not None:
+            return {key: rewritten(member, entry) for key, member in item.items()}
+        if field.message_type is not None:
+            return _with_url_alphabet(item, field.message_type)
+        return item.translate(_TO_URL) if isinstance(item, str) and field.type == field.TYPE_BYTES else item
+
+    fields = message.fields_by_name
+    return {name: rewritten(item, fields[name]) if name in fields else item for name, item in value.items()}
 
 
 def _add_numbers(schema: Schema, descriptor: Any) -> None:
