@@ -8,7 +8,7 @@ import math
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import closing
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Concatenate, Literal, NoReturn, get_type_hints
+from typing import TYPE_CHECKING, Any, Concatenate, Literal, NoReturn
 
 from bothends.base.codecs import erased
 from bothends.base.codecs.binary import mark_of
@@ -18,6 +18,7 @@ from bothends.base.codecs.stored_values import decode_stored, with_mark
 from bothends.base.config.resolving import need_database, resolve
 from bothends.base.contexts import RUNNING, AsyncBatchContext, BatchContext
 from bothends.base.events import UNSET, check_consumer_name
+from bothends.core.signatures import return_type_of, signature_of
 from bothends.errors import ConfigError, HandlerEndedTransaction, InvalidEvent, NoResult, PayloadConflict
 from bothends.stores import Store, open_store
 from bothends.stores.caller_transaction import (
@@ -216,9 +217,13 @@ class Inbox:
 
     def _decorate(self, begin: Callable[[], Any], adding: Callable[..., _KeyAndWork], function: Callable[..., Any]) -> Any:
         outer = _without_transaction(function)
-        returned = functools.cache(functools.partial(_return_type, function))
+
+        @functools.cache
+        def returned() -> Any:  # at the first call, since the type may be defined after the function
+            return return_type_of(function)
 
         def plan(arguments: tuple[Any, ...], named: dict[str, Any]) -> _KeyAndWork:
+            returned()  # refuses an undefined type before the function runs
             bound = outer.bind(*arguments, **named)  # frameworks pass arguments by name, and ``id`` may name them otherwise
             bound.apply_defaults()
             return adding(*bound.arguments.values())
@@ -349,7 +354,7 @@ def _finishing(key: StandaloneInboxKey, value: object, result_type: Any, markers
 def _without_transaction(function: Callable[..., Any]) -> inspect.Signature:
     """Returns the signature of an ``inbox.once`` function without its first parameter, the transaction. Callers and frameworks
     see this signature."""
-    signature = inspect.signature(function)
+    signature = signature_of(function, evaluate=True)
     parameters = list(signature.parameters.values())
     if not parameters or parameters[0].name == "self" or parameters[0].kind > inspect.Parameter.POSITIONAL_OR_KEYWORD:
         raise ConfigError(
@@ -386,9 +391,3 @@ def _stored(result: object, result_type: Any = Any) -> bytes:
         raise InvalidEvent(f"the result has {len(stored)} bytes, and {RESULT_MAX} are allowed; store a reference to it instead")
     kind: Any = type(result) if result_type is Any else result_type
     return with_mark(stored, mark_of(kind))
-
-
-def _return_type(function: Callable[..., Any]) -> Any:
-    """Returns the annotated return type. The other annotations are not evaluated: they may name what is not imported."""
-    only = type("Returned", (), {"__annotations__": {"value": inspect.get_annotations(function).get("return", Any)}})
-    return get_type_hints(only, getattr(inspect.unwrap(function), "__globals__", {}))["value"]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import json
 import re
 import time
@@ -32,6 +31,7 @@ from bothends.core.consuming import class_path, fingerprint_of_reason, history_w
 from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import TRACEBACK_MAX, describe_error, plain
 from bothends.core.message_names import CELERY_CALL_HEADER, CELERY_TASK_TYPE, cause_of_subtype, task_from
+from bothends.core.signatures import signature_of
 from bothends.core.times import rfc3339
 from bothends.stores.celery_calls import rows
 from bothends.stores.celery_calls.receiving import STARTS_MAX
@@ -241,6 +241,6 @@ def _call_of(app: Any, message: Any) -> dict[str, Any]:
 def _parameter_names(task: Any, args: list[Any]) -> list[str]:
     """Returns the names of the parameters that take ``args``, by which they are redacted. Without names, all are hidden."""
     try:
-        return [] if task is None else list(inspect.signature(task.run).bind_partial(*args).arguments)
-    except TypeError, ValueError, NameError:  # the call does not fit, or an annotation cannot be evaluated
+        return [] if task is None else list(signature_of(task.run).bind_partial(*args).arguments)
+    except TypeError, ValueError:  # the call does not fit
         return []

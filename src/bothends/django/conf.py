@@ -1,7 +1,6 @@
 """Reads the setting ``BOTHENDS``, makes the project's Service from it, and rewrites the commands that error messages suggest
 into the ``manage.py`` form."""
 
-import inspect
 import shlex
 from collections.abc import Mapping
 from functools import cache, partial
@@ -14,13 +13,14 @@ from django.db import DEFAULT_DB_ALIAS, connections
 
 from bothends.base.config.resolving import resolve
 from bothends.core.command_texts import SuggestedCliCommand, rewritten
+from bothends.core.signatures import signature_of
 from bothends.django.orm import orm_for
 from bothends.errors import ConfigError
 from bothends.service import Service
 from bothends.stores.django_connections import own_broker, url_of
 
 _KEYS = {"SERVICE": str, "DATABASE": str, "BROKER": str, "CELERY": str, "OPTIONS": Mapping}
-_OPTIONS = inspect.signature(Service).parameters.keys() - {"name", "database", "broker", "session_factory"}
+_OPTIONS = signature_of(Service).parameters.keys() - {"name", "database", "broker", "session_factory"}
 
 
 class BothendsDjangoSettings(NamedTuple):

@@ -8,11 +8,9 @@ written for another library, and may print, exit or patch threads.
 
 from __future__ import annotations  # Django 6's Task and TaskResult are not generic at run time
 
-import inspect
 import re
 import sys
-from annotationlib import Format
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from importlib import import_module
@@ -26,6 +24,7 @@ from django.conf import settings
 from django.utils.module_loading import module_has_submodule
 
 from bothends.base.events import event
+from bothends.core.signatures import signature_of
 from bothends.django.task_interface import Task
 from bothends.errors import Transient, Undecodable
 from bothends.message import Message
@@ -37,6 +36,7 @@ _NOT_LOADED = (
     "run that function"
 )
 _log = logs.get("django")
+_cached_signature_of = lru_cache(maxsize=1024)(signature_of)
 
 
 @event("django.task")
@@ -94,18 +94,13 @@ def arg_names(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, An
     decorator adds an argument."""
     if not args:
         return []
-    signature = signature_of(task.func)
+    signature = _cached_signature_of(task.func)
     context = [None] if task.takes_context else []
     try:
         signature.bind(*context, *args, **kwargs)
     except TypeError:
         return []
     return list(signature.bind_partial(*context, *args).arguments)[len(context) :]
-
-
-@lru_cache(maxsize=1024)
-def signature_of(function: Callable[..., Any]) -> inspect.Signature:
-    return inspect.signature(function, annotation_format=Format.STRING)  # names may exist only for type checkers
 
 
 def plain(value: Any) -> Any:

@@ -14,8 +14,8 @@ import msgspec
 
 from bothends.core.limits import By, Limit, limits_of
 from bothends.core.retry import Retry
-from bothends.core.signatures import check_function
-from bothends.django.task_calls import TaskCall, signature_of
+from bothends.core.signatures import check_function, signature_of
+from bothends.django.task_calls import TaskCall
 from bothends.django.task_interface import Task
 from bothends.errors import ConfigError
 from bothends.message import Message
@@ -35,7 +35,7 @@ _OF_TASKS: dict[str, tuple[type, ...]] = {
 _OF_BACKENDS: dict[str, tuple[type, ...]] = _OF_TASKS | {
     "results": (bool,),
     "results_keep": (timedelta,),
-    "tasks": (dict,),
+    "tasks": (frozendict, dict),
     "priorities": (bool,),
     "concurrency": (int,),
     "owner": (str,),

@@ -6,12 +6,13 @@ import functools
 import inspect
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Protocol, get_origin, overload
+from typing import TYPE_CHECKING, Any, Protocol, overload
 
 from bothends.base.events import EventType, describe
 from bothends.compat.sync_wrappers import runs_coroutines
 from bothends.core.limits import By, Limit, read_field
 from bothends.core.retry import Retry
+from bothends.core.signatures import class_named_by, signature_of
 from bothends.errors import ConfigError
 from bothends.message import Message
 from bothends.service.jobs import JobRun
@@ -90,14 +91,8 @@ def gives_coroutines(function: Any, *, declared: bool = False) -> bool:
 _CONTEXTS = {"Context": False, "AsyncContext": False, "BatchContext": True, "AsyncBatchContext": True}
 
 
-def _named(annotation: object) -> str:
-    """Returns the class that an annotation names, also if annotations are strings."""
-    named = annotation if isinstance(annotation, str) else getattr(get_origin(annotation) or annotation, "__name__", "")
-    return named.partition("[")[0].rpartition(".")[2]
-
-
-def _name_context(parameters: Sequence[inspect.Parameter]) -> str:
-    return _named(parameters[1].annotation) if len(parameters) > 1 else ""
+def _name_context(fn: Callable[..., object], parameters: Sequence[inspect.Parameter]) -> str:
+    return class_named_by(parameters[1].annotation, fn) if len(parameters) > 1 else ""
 
 
 def is_required(parameter: inspect.Parameter) -> bool:
@@ -110,11 +105,11 @@ def refuse_uncallable(
     """Raises ConfigError if a handler is a generator, or if the annotations of its positional ``parameters`` show that it
     expects other arguments than it will get."""
     called = name_of(fn)
-    if parameters and _named(parameters[0].annotation) in _CONTEXTS:
+    if parameters and class_named_by(parameters[0].annotation, fn) in _CONTEXTS:
         raise ConfigError(
             f"{called}: the {first} must be the first parameter; write def {called.rpartition('.')[2]}({first}, ctx)"
         )
-    context = _name_context(parameters)
+    context = _name_context(fn, parameters)
     if _CONTEXTS.get(context, batch) != batch:
         needed = context.replace("Batch", "") if not batch else context.replace("Context", "BatchContext")
         raise ConfigError(f"{called}: with batch={batch} ctx must be annotated as {needed}, not {context}")
@@ -127,7 +122,7 @@ def refuse_uncallable(
 def is_async_handler(fn: Callable[..., object], parameters: Sequence[inspect.Parameter]) -> bool:
     """Returns whether a worker must await the handler ``fn``. If its ``ctx`` is annotated as synchronous, a decorator may wrap
     a coroutine function and run it, so only the outermost function counts."""
-    context = _name_context(parameters)
+    context = _name_context(fn, parameters)
     if context in ("Context", "BatchContext"):
         return inspect.iscoroutinefunction(fn)
     return gives_coroutines(fn, declared=context in _CONTEXTS)
@@ -166,7 +161,7 @@ class HandlerDecorator[E]:
         def __call__[R](self, fn: Callable[[E], R], /) -> Callable[[E], R]: ...
 
     def __call__(self, fn: Callable[..., Any], /) -> Callable[..., Any]:
-        all_parameters = inspect.signature(fn).parameters.values()
+        all_parameters = signature_of(fn, evaluate=True).parameters.values()
         parameters = [p for p in all_parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
         required = list(filter(is_required, parameters))  # a dependency injector may supply keyword-only arguments
         called = name_of(fn)

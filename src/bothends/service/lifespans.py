@@ -8,6 +8,7 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager, Asyn
 from contextvars import copy_context
 from typing import Any
 
+from bothends.core.signatures import signature_of
 from bothends.errors import ConfigError
 from bothends.service.handlers import name_of
 
@@ -21,7 +22,7 @@ def call_lifespan(lifespan: Lifespan, *, in_thread: bool = False) -> AbstractAsy
     try:
         manager: object = lifespan()
     except TypeError:
-        parameters = inspect.signature(lifespan).parameters.values()
+        parameters = signature_of(lifespan).parameters.values()
         if not any(p.default is p.empty and p.kind not in (p.VAR_POSITIONAL, p.VAR_KEYWORD) for p in parameters):
             raise
         raise ConfigError(f"the lifespan {name_of(lifespan)} cannot be called: a lifespan takes no parameters") from None

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from bothends.base.events import describe
+from bothends.core.signatures import signature_of
 from bothends.errors import ConfigError
 from bothends.service.handlers import Handler, is_async_handler, is_required, name_of, refuse_uncallable
 
@@ -48,8 +49,9 @@ def build_on_dead_decorator[F: Callable[..., object]](consumer: _OnDeadConsumerP
     def register(function: F) -> F:
         handler = _find_handler(consumer, event)
         called = name_of(function)
-        parameters = _list_positional_parameters(function)
-        required = [parameter for parameter in inspect.signature(function).parameters.values() if is_required(parameter)]
+        signature = signature_of(function, evaluate=True)
+        parameters = _list_positional_parameters(signature)
+        required = list(filter(is_required, signature.parameters.values()))
         if not parameters or any(parameter not in parameters[:_ARGUMENTS_MAX] for parameter in required):
             raise ConfigError(f"{called}: an on_dead function takes (event), (event, ctx) or (event, ctx, failure)")
         refuse_uncallable(function, parameters, batch=False)
@@ -67,7 +69,7 @@ def build_on_dead_decorator[F: Callable[..., object]](consumer: _OnDeadConsumerP
 
 def count_arguments(function: Callable[..., object]) -> int:
     """Returns how many of the arguments (event, context, failure) an ``on_dead`` function takes."""
-    return min(len(_list_positional_parameters(function)), _ARGUMENTS_MAX)
+    return min(len(_list_positional_parameters(signature_of(function))), _ARGUMENTS_MAX)
 
 
 def _find_handler(consumer: _OnDeadConsumerProtocol, event: type) -> Handler:
@@ -92,6 +94,6 @@ def _find_handler(consumer: _OnDeadConsumerProtocol, event: type) -> Handler:
     return handler
 
 
-def _list_positional_parameters(function: Callable[..., object]) -> list[inspect.Parameter]:
+def _list_positional_parameters(signature: inspect.Signature) -> list[inspect.Parameter]:
     positional = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
-    return [parameter for parameter in inspect.signature(function).parameters.values() if parameter.kind in positional]
+    return [parameter for parameter in signature.parameters.values() if parameter.kind in positional]

@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any, Protocol, cast
 
+from bothends.core.signatures import signature_of
 from bothends.errors import ConfigError
 
 KEY_NAMES = ("idempotency_key", "request_id", "key")
@@ -174,7 +175,7 @@ class CallRecordingProxy:
         self, label: str, called: str, method: Callable[..., Any], arguments: tuple[Any, ...], options: dict[str, Any]
     ) -> RecordedExternalCall:
         try:
-            bound = dict(inspect.signature(method).bind(*arguments, **options).arguments)
+            bound = dict(signature_of(method).bind(*arguments, **options).arguments)
         except TypeError, ValueError:  # wrong arguments: the port itself raises the error
             bound = {str(n): value for n, value in enumerate(arguments)} | options
         names = (self._key,) if self._key else KEY_NAMES

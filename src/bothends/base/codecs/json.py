@@ -28,6 +28,7 @@ from bothends.base.codecs.checks import (
 from bothends.base.events import EventType, is_pydantic
 from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import quote_error
+from bothends.core.signatures import undefined_name
 from bothends.errors import BothendsError, ConfigError, InvalidEvent, Undecodable
 
 
@@ -56,7 +57,7 @@ def encode(value: object) -> bytes:
 
     Raises InvalidEvent, naming the field, for a bad value, and ConfigError for a class with a field that JSON cannot carry.
     """
-    if isinstance(value, (dict, list)):
+    if isinstance(value, (dict, frozendict, list)):
         return encode_plain(value)
     cls: Any = type(value)
     return codec_for(cls).encode(value)
@@ -102,15 +103,17 @@ def codec_for(kind: Any) -> Codec:
     Raises ConfigError for a type that JSON cannot carry exactly."""
     if isinstance(kind, type) and issubclass(kind, bytes) and kind is not bytes:
         return _RawCodec(kind)
-    if isinstance(kind, type) and is_pydantic(kind):
-        from bothends.base.codecs.models import PydanticModelCodec
-
-        return PydanticModelCodec(kind)
     name = getattr(kind, "__qualname__", str(kind))
     try:
+        if isinstance(kind, type) and is_pydantic(kind):
+            from bothends.base.codecs.models import PydanticModelCodec
+
+            return PydanticModelCodec(kind)
         return _JsonCodec(name, msgspec.json.Decoder(kind), checker_for(kind))
     except BothendsError:
         raise
+    except NameError as error:
+        raise undefined_name(name, error) from error
     except Exception as error:
         raise ConfigError(
             f"{name} cannot be encoded as JSON: {error}. Its annotations must be importable where it is defined, and must use "
@@ -171,7 +174,7 @@ class _JsonCodec:
             return sorted(map(convert, value), key=self._encode)
         if isinstance(value, list | tuple):
             return [convert(item) for item in value]
-        if isinstance(value, dict):
+        if isinstance(value, dict | frozendict):
             return {name: convert(item) for name, item in value.items()}
         is_struct = isinstance(value, msgspec.Struct)
         if is_struct or dataclasses.is_dataclass(value):

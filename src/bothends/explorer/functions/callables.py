@@ -10,6 +10,7 @@ from contextlib import redirect_stderr
 from types import FunctionType
 from typing import Any
 
+from bothends.core.signatures import signature_of
 from bothends.errors import ConfigError
 from bothends.testing.guard import is_user_file
 
@@ -54,7 +55,7 @@ def method_of(owner: type[Any], name: str) -> Any:
         if is_model(owner):
             raise TypeError(f"{owner.__name__}.{name} needs a row of {owner.__name__} as its first argument")
         try:
-            inspect.signature(owner).bind()
+            signature_of(owner).bind()
         except TypeError:
             raise TypeError(f"{owner.__name__}() needs arguments; give {owner.__name__}(...) as the first argument") from None
         return getattr(owner(), name)(*positional, **named)

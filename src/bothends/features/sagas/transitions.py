@@ -1,12 +1,12 @@
 """Lists what can happen next to a saga instance, based on the saga's sample messages."""
 
 import copy
-import inspect
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from bothends.base.codecs.requests import WITHDRAWN, FailureReply
 from bothends.base.events import describe
+from bothends.core.signatures import signature_of
 from bothends.errors import ConfigError
 from bothends.service.sagas.definition import AbortRequested, SagaDefinition
 from bothends.service.sagas.machine import (
@@ -76,7 +76,7 @@ class SagaTransitionGenerator:
             )
         if not saga.is_own(event):
             raise ConfigError(f"saga {saga.name}: accepts= refuses its sample of {type(event).__qualname__}; give another")
-        if saga.key_of(event) != key and isinstance(saga.key, str) and saga.key in inspect.signature(type(event)).parameters:
+        if saga.key_of(event) != key and isinstance(saga.key, str) and saga.key in signature_of(type(event)).parameters:
             return _build(type(event), event, {saga.key: type(getattr(event, saga.key))(key)})
         return event
 
@@ -150,5 +150,5 @@ def _reply(step: SagaStepRecord, what: str, value: object, *, is_of_undo: bool =
 
 def _build(cls: type[Any], source: object, values: dict[str, object]) -> object:
     """Makes an object from ``values``, and from the fields of ``source`` that have the same names."""
-    names = [name for name in inspect.signature(cls).parameters if hasattr(source, name)]
+    names = [name for name in signature_of(cls).parameters if hasattr(source, name)]
     return cls(**{name: copy.copy(getattr(source, name)) for name in names} | values)

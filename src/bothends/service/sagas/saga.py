@@ -6,8 +6,10 @@ import inspect
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
+from bothends.base.codecs.json import codec_for
 from bothends.base.codecs.requests import FailureReply, is_reply_topic
 from bothends.base.events import EventType, describe, find_event_type, is_event_like
+from bothends.core.signatures import signature_of
 from bothends.errors import ConfigError
 from bothends.service.handlers import Handler, gives_coroutines, name_of
 from bothends.service.sagas.definition import NOTICES, SagaDefinition, SagaSampleMessages, SagaStepDeclaration
@@ -33,6 +35,7 @@ def define(service: str, name: str, state: Any, key: Any, replies: str | None, a
     if not isinstance(state, type) or not is_event_like(state):
         raise ConfigError(f"saga {name}: state={state!r} cannot be stored; give a dataclass, a Struct or a pydantic model")
     declared = find_event_type(state) or EventType("state", 1, None, None, False, state)
+    codec_for(state)  # names an undefined annotation, which would keep a pydantic model from being created
     try:
         first = state()
     except (TypeError, ValueError) as error:
@@ -197,7 +200,7 @@ def _check_function(function: Callable[..., object], *parameters: str) -> None:
     if gives_coroutines(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise ConfigError(f"{name_of(function)} belongs to a saga, which must not do I/O; {advice}")
     try:
-        inspect.signature(function).bind(*parameters)
+        signature_of(function).bind(*parameters)
     except ValueError:  # a built-in without a signature, such as operator.attrgetter
         return
     except TypeError as error:

@@ -28,6 +28,7 @@ from bothends.core.consuming import OutcomeUnknown, is_not_sent
 from bothends.core.effect_states import OutsideCallNextAction, OutsideCallStatus, next_move, pause_s
 from bothends.core.error_texts import describe_error
 from bothends.core.open_calls import UNFIT, MessageCalls, OpenCall
+from bothends.core.signatures import signature_of
 from bothends.engine.handling.transactions.commands import SleepCommand
 from bothends.engine.handling.transactions.unstored_results import CallResult, UnstoredResults
 from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, Permanent, StoreUnavailable, Transient, Undecodable
@@ -428,9 +429,9 @@ def _check_signature(name: str, call: Callable[[str], Any]) -> None:
     """Raises EffectNotAllowed if ``call`` cannot take the idempotency key as its argument. Otherwise its TypeError would be
     mistaken for an unknown outcome."""
     if type(call) is FunctionType and call.__code__.co_argcount == 1 and not call.__code__.co_kwonlyargcount:
-        return  # ``inspect.signature`` costs as much as a statement
+        return  # reading a signature costs as much as a statement
     try:
-        signature = inspect.signature(call, follow_wrapped=False)  # a decorator may give the other arguments
+        signature = signature_of(call, follow_wrapped=False)  # a decorator may give the other arguments
     except TypeError, ValueError:  # some built-in functions have no signature
         return
     try:
