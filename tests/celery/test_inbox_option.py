@@ -84,3 +84,8 @@ def test_the_hash_of_the_arguments_keeps_its_stored_form():
     kwargs = {"sum": Decimal("1.50"), "at": datetime(2026, 1, 2, tzinfo=UTC)}
     canonical = rb'[[1,"\u00e9",null,{2,3},"01",?],{"at":"2026-01-02 00:00:00+00:00","sum":"1.50"}]'
     assert hash_arguments(args, kwargs) == sha256(canonical).hexdigest()[:32]
+
+
+def test_a_frozendict_has_the_hash_of_its_dict():
+    """Pickle delivers it as it is. With one hash for all, the inbox would drop another call with the same task id."""
+    assert hash_arguments([frozendict(a=1)], None) == hash_arguments([{"a": 1}], None)

@@ -253,3 +253,33 @@ def test_the_worker_and_health_warn_of_a_displaced_base_class(on_redis):
     assert warning["kind"] == "task_base_displaced"
     assert "shop.tasks.TenantTask" in warning["what"]
     assert warning["what"].endswith(": book")
+
+
+IDIOMS = """
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from decimal import Decimal as Unimported
+
+@once()
+def book(options: Unimported) -> Unimported:
+    effect(options["name"])
+
+@once()
+def fail(name: Unimported):
+    raise ValueError
+"""
+
+
+def test_a_task_takes_a_frozendict_and_its_annotations_may_name_unimported_types(on_redis, declare):
+    project = on_redis
+    declare(project, IDIOMS)
+    project.script("""
+        book.delay(frozendict(name="json"))
+        fail.delay("x")
+    """)
+    project.relay()
+    project.worker()
+    project.until(lambda: succeeded(project, "book") == 1 and project.letters())
+    assert project.effects() == ["json"]
+    assert b'"arg_names":["name"]' in bytes(project.letters("body")[0]).replace(b" ", b"")

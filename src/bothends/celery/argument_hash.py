@@ -14,7 +14,7 @@ def hash_arguments(args: Any, kwargs: Any) -> str:
 
 
 def _canonical(value: Any) -> str:
-    if isinstance(value, dict):
+    if isinstance(value, dict | frozendict):
         return "{" + ",".join(sorted(f"{_canonical(key)}:{_canonical(item)}" for key, item in value.items())) + "}"
     if isinstance(value, set | frozenset):
         return "{" + ",".join(sorted(map(_canonical, value))) + "}"

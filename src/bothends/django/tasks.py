@@ -6,7 +6,7 @@ imports ``Backend`` at its first use.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
@@ -35,10 +35,10 @@ def mistakes() -> list[str]:
 
 def _backends() -> Iterator[Backend]:
     entries = getattr(settings, "TASKS", None)
-    if not isinstance(entries, dict):
+    if not isinstance(entries, Mapping):
         return
     for alias, entry in entries.items():
-        path = entry.get("BACKEND") if isinstance(entry, dict) else None
+        path = entry.get("BACKEND") if isinstance(entry, Mapping) else None
         if path == f"{__name__}.Backend" or (path and _has_interface()):
             backend = import_string(path)
             if issubclass(backend, __getattr__("Backend")):

@@ -35,6 +35,7 @@ class Seats:
     plain: dict = field(default_factory=dict)
     nested: list[dict] = field(default_factory=list)
     typed: dict[int, str] = field(default_factory=dict)
+    frozen: frozendict = frozendict()
 
 
 def test_keys_that_come_back_as_strings_are_logged(caplog) -> None:
@@ -42,12 +43,12 @@ def test_keys_that_come_back_as_strings_are_logged(caplog) -> None:
 
     @shop.saga("trip", state=Seats, key="trip").starts(Taken)
     def take(taken, s):
-        s.state = Seats({7: "anna"}, [{7: "anna"}], {7: "anna"})
+        s.state = Seats({7: "anna"}, [{7: "anna"}], {7: "anna"}, frozendict({7: "anna"}))
 
     with Harness(shop) as h:
         with h.session() as session, session.begin():
             shop.outbox.add(session, Taken("t"))
         assert h.settle().dead == []
     [warning] = [str(vars(record)) for record in caplog.records if "saga_state_keys_changed" in record.getMessage()]
-    assert "plain, nested" in warning
+    assert "plain, nested, frozen" in warning
     assert "typed" not in warning

@@ -8,7 +8,7 @@ A value must fit its annotation. In addition:
 - NaN and infinity, and ``datetime`` without a zone or with an offset of odd seconds, are refused;
 - a subclass of an object's class is no substitute for it: its own fields would be lost; subclasses of plain types are
   fine and arrive as their base type;
-- a tuple may stand for a list (and arrives as one);
+- a tuple may stand for a list, and a frozendict for a dict (and arrives as one);
 - under ``Any`` only what JSON itself tells apart: text, numbers, booleans, None, and lists and dicts of these. A number
   that is a key of such a dict arrives as text.
 """
@@ -123,7 +123,7 @@ def check_plain(value: Any, depth: int = 0) -> None:
     test = _PLAIN.get(cls)
     if test is not None:
         test(value)
-    elif isinstance(value, (dict, list, tuple)):
+    elif isinstance(value, (dict, frozendict, list, tuple)):
         _each(value, check_plain, depth)
     elif isinstance(value, Enum):
         check_plain(value.value, depth)
@@ -152,7 +152,7 @@ def _check_json_only(value: Any, depth: int = 0) -> None:
 def _each(value: Any, check: Callable[[Any, int], None], depth: int) -> None:
     if depth >= _DEPTH_MAX:
         raise ValueTypeMismatch(f"nested more than {_DEPTH_MAX} deep, or contains itself")
-    named = isinstance(value, dict)
+    named = isinstance(value, dict | frozendict)
     for name, item in value.items() if named else enumerate(value):
         if named and type(name) is not str:
             raise ValueTypeMismatch(
@@ -220,7 +220,7 @@ def find_unencodable(value: Any) -> str:
 def _texts(value: Any, path: str) -> Iterator[tuple[str, str]]:
     if isinstance(value, str):
         yield path, value
-    elif isinstance(value, dict):
+    elif isinstance(value, dict | frozendict):
         for name, item in value.items():
             step = f"{path}.{name!r}" if not str(name).isidentifier() else f"{path}.{name}"
             yield from _texts(name, step)
@@ -308,9 +308,10 @@ class _TypeCheckCompiler:
                 return _items((frozenset,), "frozenset", self.compile(item, path + "[]"))
             case mi.TupleType(item_types=types):
                 return _positions(tuple, [self.compile(t, f"{path}[{i}]") for i, t in enumerate(types)])
-            case mi.DictType(key_type=key, value_type=value):
+            case mi.DictType(key_type=key, value_type=value) | mi.FrozenDictType(key_type=key, value_type=value):
                 self.odd_names = self.odd_names or not isinstance(key, mi.StrType)
-                return _mapping(self._key(key, path + "{}"), self.compile(value, path + "{}"))
+                classes = (dict, frozendict) if isinstance(info, mi.DictType) else (frozendict,)
+                return _mapping(classes, self._key(key, path + "{}"), self.compile(value, path + "{}"))
             case mi.NamedTupleType(cls=cls, fields=fields):
                 return _positions(cls, [self.compile(f.type, f"{path}.{f.name}") for f in fields])
             case mi.TypedDictType(fields=fields):
@@ -378,7 +379,7 @@ class _TypeCheckCompiler:
         plan = {f.name: (f.required, self.compile(f.type, f"{path}.{f.name}")) for f in fields}
 
         def check(value: Any) -> None:
-            if type(value) is not dict:
+            if type(value) not in (dict, frozendict):
                 raise _wrong(value, "dict")
             for name in value.keys() - plan.keys():
                 raise ValueTypeMismatch("this key is not declared and would be lost").inside(f".{name}")
@@ -468,10 +469,10 @@ def _positions(cls: Any, checks: list[Check]) -> Check:
     return check
 
 
-def _mapping(key_check: Check, value_check: Check) -> Check:
+def _mapping(classes: tuple[Any, ...], key_check: Check, value_check: Check) -> Check:
     def check(value: Any) -> None:
-        if not isinstance(value, dict):
-            raise _wrong(value, "dict")
+        if not isinstance(value, classes):
+            raise _wrong(value, classes[0].__name__)
         for name, item in value.items():
             _at(f"[name {name!r:.40}]", key_check, name)
             _at(f".{name}", value_check, item)

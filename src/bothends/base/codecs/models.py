@@ -193,7 +193,7 @@ def _refused(value: Any, path: str) -> Iterator[tuple[str, str]]:
     if isinstance(value, BaseModel):
         for name, item in _values_of(value).items():
             yield from _refused(item, f"{path}.{name}")
-    elif isinstance(value, dict):
+    elif isinstance(value, dict | frozendict):
         for name, item in value.items():
             yield from _refused(item, f"{path}.{name}")
     elif isinstance(value, (list, tuple, set, frozenset)):
@@ -209,7 +209,7 @@ def _refused(value: Any, path: str) -> Iterator[tuple[str, str]]:
 def _difference(value: Any, back: Any, path: str, others: bool) -> str | None:
     """Returns the path of the first difference between ``value`` and ``back``, its copy after encoding and decoding, or None.
     With ``others``, an equal value of a compatible type is no difference."""
-    if isinstance(value, dict) and isinstance(back, dict):
+    if isinstance(value, dict | frozendict) and (isinstance(back, dict) or type(back) is type(value)):
         if value.keys() != back.keys():
             return path
         return next((p for k, v in value.items() if (p := _difference(v, back[k], f"{path}.{k}", others)) is not None), None)

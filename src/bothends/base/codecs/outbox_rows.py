@@ -74,7 +74,7 @@ LIMITS: Final = EventSizeLimits()
 
 _SURROGATE = re.compile("[\ud800-\udfff]")
 _BYTES = (bytes, bytearray, memoryview)
-_BARE = (dict, list, *_BYTES)
+_BARE = (dict, frozendict, list, *_BYTES)
 _is_topic = lru_cache(maxsize=256)(is_topic)
 
 

@@ -121,7 +121,7 @@ def _is_raw(cls: Any) -> bool:
 def _tagged(value: Any) -> Any:
     if isinstance(value, bytes):
         return {_TAG: base64.b64encode(value).decode()}
-    if isinstance(value, dict):
+    if isinstance(value, dict | frozendict):
         return {name: _tagged(item) for name, item in value.items()}
     return [_tagged(item) for item in value] if isinstance(value, list | tuple | set | frozenset) else value
 

@@ -196,7 +196,7 @@ def _literal(value: object, depth: int = _DEPTH_MAX) -> object:
         return value.text
     if isinstance(value, SampleCallArguments | SampleHttpRequest):
         value = [getattr(value, member.name) for member in fields(value)]
-    if isinstance(value, dict):
+    if isinstance(value, dict | frozendict):
         value = list(value.items())
     if isinstance(value, list | tuple) and depth:
         return [_literal(part, depth - 1) for part in value]

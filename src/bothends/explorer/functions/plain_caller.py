@@ -203,8 +203,8 @@ class CheckerFunctionCaller(StandaloneUserCode):
             return moved
         if type(value) in (list, tuple, set):
             return type(value)(map(self._fresh, value))
-        if type(value) is dict:
-            return {key: self._fresh(part) for key, part in value.items()}
+        if type(value) in (dict, frozendict):
+            return type(value)({key: self._fresh(part) for key, part in value.items()})
         return copy.deepcopy(value) if hasattr(type(value), "refresh_from_db") else value  # a model of Django's
 
 

@@ -251,8 +251,8 @@ class UserGlobalsSnapshot:
             if not str(getattr(value, "__module__", "")).startswith("bothends.django."):  # that has the project's one Service
                 self._caches.append(value)
                 yield name, value.__wrapped__
-        elif isinstance(value, tuple | frozenset):
-            yield from ((name, part) for part in value)
+        elif isinstance(value, tuple | frozenset | frozendict):
+            yield from ((name, part) for part in (value.values() if isinstance(value, frozendict) else value))
         elif isinstance(value, GeneratorType):
             if self._iterators.goes_on(value):
                 self.lasting.append(name)

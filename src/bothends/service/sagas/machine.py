@@ -337,7 +337,7 @@ def _find_fields_with_changed_keys(state: object, packed: EncodedSagaValue | Non
 def _count_non_text_keys(value: object) -> int:
     if value is None or isinstance(value, str | int | float):
         return 0
-    if isinstance(value, dict):
+    if isinstance(value, dict | frozendict):
         return sum(not isinstance(key, str) for key in value) + sum(map(_count_non_text_keys, value.values()))
     return sum(map(_count_non_text_keys, value if isinstance(value, list | tuple) else _read_fields(value).values()))
 
