@@ -126,3 +126,10 @@ def test_an_event_that_is_not_imported_does_not_go_unchecked(bothends: Cli) -> N
     (bothends.folder / "web.py").write_text(HEAD + "from shop import orders\n" + declared("id: int", "'only.in.web'"))
     bothends("contracts", "check", status=2)
     assert "only.in.web" in bothends.err
+
+
+@pytest.mark.parametrize("statement", ["lazy import sales", "lazy from sales import Created"])
+def test_a_lazily_imported_event_has_a_contract(bothends: Cli, statement: str) -> None:
+    (bothends.folder / "sales.py").write_text(HEAD + declared("id: int"))
+    release(bothends, statement)
+    assert [one["file"] for one in bothends.json("contracts", "write")] == ["contracts/order.placed.v1.json"]

@@ -182,3 +182,18 @@ c = Service("c", database="sqlite:///x.db")
     assert load("sources").outboxes("b")[0].source == "auto"
     with pytest.raises(ConfigError, match="only PostgreSQL has a write-ahead log"):
         load("sources", {"relay_source": "wal"}).check(service="c", relays=True, workers=False, consumers=())
+
+
+def test_lazily_imported_services_are_loaded(folder: Path) -> None:
+    write(folder, "lazy_mail", "from bothends import Service\nmail = Service('mail')")
+    write(folder, "lazy_app", TWO + "lazy from lazy_mail import mail\nlazy from not_installed import x")
+    assert [service.name for service in load("lazy_app").services] == ["orders", "stock", "mail"]
+
+
+@pytest.mark.parametrize("source", ["", "import not_installed", "1 / 0"], ids=["name", "dependency", "error"])
+def test_a_lazy_import_that_fails_could_hide_a_service(folder: Path, source: str) -> None:
+    write(folder, "billing", source)
+    write(folder, "lazy_broken", TWO + "lazy from billing import invoices")
+    with pytest.raises(ConfigError, match=r"lazy import of 'invoices' fails .*Error.* write lazy_broken:NAME"):
+        load("lazy_broken")
+    assert [service.name for service in load("lazy_broken:stock").services] == ["stock"]

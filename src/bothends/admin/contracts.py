@@ -16,6 +16,7 @@ from bothends.base.codecs.confluent import format_of, subject_of
 from bothends.base.codecs.schemas import json_schema
 from bothends.base.events import EventType, find_event_type, topic_of
 from bothends.base.registry import ConfluentRegistryClient
+from bothends.base.system.lazy_imports import resolve_lazy_imports
 from bothends.base.versions import chain, check_upcasters
 from bothends.core.compatibility import Schema, SchemaCompatibilityMode, breaks
 from bothends.errors import ConfigError
@@ -135,6 +136,8 @@ def _declared(service: Service) -> list[EventType]:
     """Returns the event types that the service's modules declare or import, with their older versions. Raises ConfigError if a
     handler lacks an upcaster, or if an event is declared only in a file that is not imported, since it would go unchecked."""
     modules = [sys.modules[name] for name in sorted(modules_of(service)) if name in sys.modules]
+    for module in modules:
+        resolve_lazy_imports(module)  # an event behind an import that fails is reported below
     imported = [value for module in modules for value in vars(module).values() if isinstance(value, ModuleType)]
     events = [
         handler.event

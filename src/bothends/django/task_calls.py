@@ -24,6 +24,7 @@ from django.conf import settings
 from django.utils.module_loading import module_has_submodule
 
 from bothends.base.events import event
+from bothends.base.system.lazy_imports import resolve_lazy_imports
 from bothends.core.signatures import signature_of
 from bothends.django.task_interface import Task
 from bothends.errors import Transient, Undecodable
@@ -148,7 +149,8 @@ def declared[T](path: str, kind: type[T]) -> T:
 
 
 def import_all(*, until: str | None = None) -> None:
-    """Imports the ``tasks`` of each app and then the URLconf, or stops once one of them has imported the module ``until``."""
+    """Imports the ``tasks`` of each app and then the URLconf, or stops once one of them has imported the module ``until``.
+    If none has, the lazy imports of the ``tasks`` modules are carried out too."""
     modules = [f"{app.name}.tasks" for app in apps.get_app_configs() if module_has_submodule(app.module, "tasks")]
     urls = getattr(settings, "ROOT_URLCONF", None)
     for module in [*modules, urls] if isinstance(urls, str) else modules:
@@ -161,6 +163,9 @@ def import_all(*, until: str | None = None) -> None:
             )
         if until in sys.modules:
             return
+    for module in modules if until is not None else ():
+        if module in sys.modules and until not in sys.modules:
+            resolve_lazy_imports(sys.modules[module])
 
 
 def _patches_threads(module: str) -> bool:

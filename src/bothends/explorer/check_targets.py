@@ -26,6 +26,7 @@ from bothends.explorer.functions.samples import SampleCallArguments, SampleHttpR
 from bothends.explorer.functions.web import is_view
 from bothends.explorer.world.frameworks import framework_of
 from bothends.service import Service
+from bothends.testing.guard import resolve_user_imports
 
 _AS_ARGUMENT = "name Class.method, and give the instance as the first argument of --call"
 
@@ -215,7 +216,9 @@ def cases_of(app: str, services: Sequence[Service]) -> list[CheckCase]:
     if hasattr(sys.modules[name], "__path__") and importlib.util.find_spec(f"{name}.cases") is not None:
         modules.append(importlib.import_module(f"{name}.cases"))
     framework = framework_of(services)
-    cases = cases_in(modules + (framework.modules() if framework else []))
+    modules += framework.modules() if framework else []
+    resolve_user_imports()
+    cases = cases_in(modules)
     if not cases and not any(consumer.saga for service in services for consumer in service.consumers.values()):
         where = "cases.py of an installed app" if framework else f"{name} or in a module listed in its include="
         raise ConfigError(

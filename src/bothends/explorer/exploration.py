@@ -28,7 +28,7 @@ from bothends.explorer.world.frameworks import framework_of
 from bothends.explorer.world.jobs import job_of
 from bothends.service import Service
 from bothends.testing.callers import RefusingRequestCaller, asking_through
-from bothends.testing.guard import SideEffectKind
+from bothends.testing.guard import SideEffectKind, resolve_user_imports
 from bothends.testing.kernel.guard import KERNEL
 
 BUDGET = 2_000
@@ -186,6 +186,7 @@ def _of_services(
 ) -> CheckerSimulation:
     for included in dict.fromkeys(module for service in services for module in service.include):
         importlib.import_module(included)
+    resolve_user_imports()
     if own is None and not any(consumer.handlers for service in services for consumer in service.consumers.values()):
         raise ConfigError(
             "explore() needs a service with a handler; are its modules named in include=? For other code, pass calls= or loop="

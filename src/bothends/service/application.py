@@ -10,6 +10,7 @@ from typing import cast
 
 from bothends.base.config.resolving import need_database, need_source, resolve_all, unused_tables
 from bothends.base.config.settings import Settings, Source
+from bothends.base.system.lazy_imports import resolve_lazy_imports
 from bothends.core.redaction import Redactor
 from bothends.errors import ConfigError
 from bothends.service import Consumer, Service, check_receivers
@@ -165,6 +166,11 @@ def load(name: str, flags: Mapping[str, object] | None = None) -> LoadedApplicat
             raise ConfigError(f"{module_name} has no Service named {attribute!r}; {_describe_services(module)}")
         services = [named]
     else:
+        for lazy_name, error in resolve_lazy_imports(module).items():
+            raise ConfigError(
+                f"{module_name}: the lazy import of {lazy_name!r} fails ({type(error).__name__}: {error}), so a Service may be "
+                f"missing; correct the import, or to load only one service write {module_name}:NAME"
+            ) from error
         services = list(dict.fromkeys(v for v in vars(module).values() if isinstance(v, Service)))
         if not services:
             raise ConfigError(

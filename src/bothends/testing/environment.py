@@ -31,7 +31,7 @@ from bothends.testing.clients import watched
 from bothends.testing.clock import VirtualClock, forget_expired, table
 from bothends.testing.consumer_driver import HarnessConsumerDriver
 from bothends.testing.databases import HarnessDatabase, Snapshot, memory_name
-from bothends.testing.guard import SideEffectGuardForTests, SideEffectKind
+from bothends.testing.guard import SideEffectGuardForTests, SideEffectKind, resolve_user_imports
 from bothends.testing.http import FakeHttpServer, http_answered
 from bothends.testing.patches import replacing
 from bothends.testing.relay_driver import HarnessRelayDriver
@@ -176,6 +176,8 @@ class HarnessEnvironment:
 
     def _watch(self) -> None:
         close_at_exit(self.close)
+        if self._stand_ins:
+            resolve_user_imports()  # only the HTTP clients that are imported can be routed to stand-ins
         self._kept.enter_context(watched(self._guard))
         self._kept.enter_context(http_answered(self._stand_ins))
 

@@ -18,12 +18,13 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from types import FrameType
+from types import FrameType, ModuleType
 from typing import Any, NoReturn
 from urllib.parse import unquote, urlsplit
 from weakref import WeakSet
 
 from bothends.base.config.urls import normal_database
+from bothends.base.system.lazy_imports import resolve_lazy_imports
 from bothends.stores.sqlite.connection import location
 from bothends.testing.leftovers import AbortableThreadJob, end_pools
 from bothends.testing.open_descriptors import path_of
@@ -110,6 +111,17 @@ def is_user_file(file: str) -> bool:
     if file.startswith(_PACKAGE):
         return file.startswith(_DEMO)
     return not file.startswith(("<", *_LIBRARIES)) and "/site-packages/" not in file and "/dist-packages/" not in file
+
+
+def resolve_user_imports() -> None:
+    """Carries out the lazy imports of the user's modules, and of the modules that these load in turn. Otherwise they would
+    escape the searches and patches of the test kit. An import that fails raises its error where the user's code needs it."""
+    seen: set[str] = set()
+    while names := [name for name in list(sys.modules) if name not in seen]:
+        seen.update(names)
+        for module in map(sys.modules.get, names):
+            if type(module) is ModuleType and is_user_file(vars(module).get("__file__") or "<"):
+                resolve_lazy_imports(module)
 
 
 class SideEffectGuardForTests:

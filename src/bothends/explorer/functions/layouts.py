@@ -20,7 +20,7 @@ from unittest import mock
 from bothends.errors import BothendsError, ConfigError
 from bothends.explorer.functions.django_requests import has_django
 from bothends.service.application import imported
-from bothends.testing.guard import is_user_file
+from bothends.testing.guard import is_user_file, resolve_user_imports
 
 _SETTINGS = "DJANGO_SETTINGS_MODULE"
 _SETTINGS_IN_TEXT = re.compile(rf"""{_SETTINGS}["']\s*(?:,|\]\s*=)\s*["']([\w.]+)""")
@@ -35,7 +35,9 @@ def module_named(name: str, what: str) -> ModuleType:
     with explaining("setting up Django"):
         _set_up_django(root)
     with explaining(f"importing {module}"):
-        return imported(module, what)
+        loaded = imported(module, what)
+    resolve_user_imports()
+    return loaded
 
 
 @contextmanager

@@ -45,7 +45,7 @@ from bothends.explorer.world.outside import shown
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder, users_place
 from bothends.service import Service
 from bothends.stores.guard import Guard
-from bothends.testing.guard import OutsideRefused, SideEffectKind, SourceLocation, is_user_file
+from bothends.testing.guard import OutsideRefused, SideEffectKind, SourceLocation, is_user_file, resolve_user_imports
 from bothends.testing.patches import replacing
 from bothends.testing.stand_ins import DuplicateCallCountMode
 
@@ -93,12 +93,14 @@ class CheckerProjectAdapter:
     def _services(self) -> list[Service]:
         """Returns the services whose outbox or inbox the code may use, or else a placeholder service that only provides the
         tables of bothends."""
+        resolve_user_imports()
         user_modules = self._reached(self._caller.modules)
         services = [value for module in user_modules for value in vars(module).values() if issubclass(type(value), Service)]
         if has_django() and sys.modules["django.apps"].apps.is_installed("bothends.django"):
             services.append(import_module("bothends.django.conf").project_service())
         for included in dict.fromkeys(name for service in services for name in service.include):
             import_module(included)
+        resolve_user_imports()
         return list({service.name: service for service in services}.values()) or [Service("check")]
 
     def module_names(self) -> list[str]:
