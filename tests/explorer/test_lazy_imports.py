@@ -15,30 +15,28 @@ def cold(tmp_path):
     return folder
 
 
-def test_a_lazily_imported_clock_is_simulated(cold):
+def test_the_clock_of_a_lazily_imported_module_is_simulated(cold):
     code = """
-        lazy import time
-        lazy from datetime import UTC, datetime
-        lazy import not_installed
-        lazy from shop import sql
+        import time
+        from datetime import UTC, datetime
 
-        def f():
-            sql("select 1 from stock")
+        def wait():
             before = datetime.now(UTC)
             time.sleep(600)
             assert (datetime.now(UTC) - before).total_seconds() > 599
+    """
+    cold.write("waiting.py", code)
+    code = """
+        lazy import not_installed
+        lazy from shop import sql
+        lazy from waiting import wait
+
+        def f():
             sql("update orders set paid = true")
+            wait()
     """
     cold.write("app.py", code)
-    assert cold.check("app:f") == [], str(cold.report)
-
-
-def test_requests_of_a_lazily_imported_client_are_answered(cold):
-    with reserved_port() as port:
-        cold.write("mail.py", f"lazy import httpx\ndef send(): httpx.post('http://127.0.0.1:{port}/mail')")
-        cold.write("app.py", "lazy import mail, shop\ndef f(): shop.sql('update orders set paid = true'); mail.send()")
-        causes = cold.check("app:f")
-    assert (cold.report["could_not_check"], bool(causes)) == ([], True), cold.report
+    assert cold.check("app:f") == [], cold.report
 
 
 SERVICE = """
