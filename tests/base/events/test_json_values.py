@@ -530,7 +530,7 @@ def test_annotations_that_cannot_be_resolved_are_a_configuration_error() -> None
     class Lost:
         a: Nowhere  # type: ignore[name-defined] # noqa: F821
 
-    with pytest.raises(ConfigError, match=r"Lost cannot be encoded as JSON: .*Nowhere"):
+    with pytest.raises(ConfigError, match="Lost names Nowhere, which is not defined at run time"):
         encode(Lost(1))
 
 
