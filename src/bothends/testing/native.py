@@ -29,7 +29,7 @@ class _NativeNetworkPatcher:
 
     def __init__(self, guard: SideEffectGuardForTests, put: Put) -> None:
         self.guard = guard
-        self._put = put
+        self.put = put
         self._finding: set[str] = set()
 
     def ask_before(self, owner: Any, names: str, ask: Callable[..., None]) -> None:
@@ -46,7 +46,7 @@ class _NativeNetworkPatcher:
 
         for name in names.split():
             if hasattr(owner, name):
-                self._put(owner, name, asking(getattr(owner, name)))
+                self.put(owner, name, asking(getattr(owner, name)))
 
     def call(self, library: str, place: str = "") -> None:
         """Refuses a call that ``library`` makes to ``place`` (``host:port``), or to an unknown server if ``place`` is empty."""
@@ -68,7 +68,7 @@ class _NativeNetworkPatcher:
                 if module.__name__ == name:  # a loader may serve several modules
                     _LIBRARIES[name](self, module)
 
-            self._put(spec.loader, "exec_module", execute_and_watch)
+            self.put(spec.loader, "exec_module", execute_and_watch)
         return spec
 
 
@@ -137,6 +137,17 @@ def _multiprocessing(watcher: _NativeNetworkPatcher, module: Any) -> None:
     watcher.ask_before(module.BaseProcess, "start", lambda *_: refuse())
 
 
+def _semaphores(watcher: _NativeNetworkPatcher, module: Any) -> None:
+    """Makes the locks of ``multiprocessing`` as the start method ``fork`` does. With the other methods, the first lock starts a
+    process that cleans up after it, and the guard would refuse that process even for a pool of threads."""
+    plain = module.SemLock.__init__
+
+    def make(*arguments: Any, ctx: Any) -> None:
+        plain(*arguments, ctx=sys.modules["multiprocessing"].get_context("fork") if watcher.guard.is_up() else ctx)
+
+    watcher.put(module.SemLock, "__init__", make)
+
+
 _LIBRARIES: dict[str, Callable[[_NativeNetworkPatcher, Any], None]] = {
     "pycurl": _pycurl,
     "grpc": _grpc,
@@ -145,5 +156,6 @@ _LIBRARIES: dict[str, Callable[[_NativeNetworkPatcher, Any], None]] = {
     "zmq": partial(_methods, "pyzmq", "Socket", "connect send"),
     "uvloop": partial(_methods, "uvloop", "Loop", _OF_A_LOOP),
     "multiprocessing.process": _multiprocessing,
+    "multiprocessing.synchronize": _semaphores,
     **{name: partial(_driver, name) for name in ("psycopg2", "MySQLdb", "pyodbc", "oracledb", "cx_Oracle")},
 }
