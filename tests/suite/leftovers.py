@@ -28,7 +28,8 @@ class Open:
 
 def _threads() -> Iterator[Open]:
     for thread in threading.enumerate():
-        if not isinstance(thread, threading._DummyThread):  # a library's own, of which Python never learns the end
+        # Python never learns the end of a library's own thread, and AnyIO keeps one pool for the whole process.
+        if not isinstance(thread, threading._DummyThread) and thread.name != "AnyIO worker thread":
             yield Open(thread, f"the thread {thread.name!r}")
 
 
