@@ -210,7 +210,7 @@ def test_an_outage_outlasts_the_delivery_limit_of_a_quorum_queue(on_rabbitmq, pr
     ],
 )
 def test_a_task_stops_waiting_before_its_time_limit(of_call, of_task, of_worker, wait_s):
-    request, app = SimpleNamespace(timelimit=of_call), SimpleNamespace(bothends_time_limits=of_worker)
+    request, app = SimpleNamespace(timelimit=of_call), SimpleNamespace(conf=SimpleNamespace(bothends_time_limits=of_worker))
     task = SimpleNamespace(request=request, app=app, time_limit=of_task, soft_time_limit=None)
     assert wait_limit_s(task, elapsed_s=2) == wait_s
 

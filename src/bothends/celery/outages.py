@@ -61,10 +61,8 @@ def wait_and_return(
 def wait_limit_s(task: Any, elapsed_s: float) -> float:
     """Returns how long a task may wait. It must stay clear of its time limits, at which Celery would discard the message."""
     hard_s, soft_s = task.request.timelimit or (None, None)
-    of_worker = getattr(task.app, "bothends_time_limits", None) or (
-        task.app.conf.task_time_limit,
-        task.app.conf.task_soft_time_limit,
-    )
+    conf = task.app.conf
+    of_worker = getattr(conf, "bothends_time_limits", None) or (conf.task_time_limit, conf.task_soft_time_limit)
     limits = filter(None, (hard_s or task.time_limit, soft_s or task.soft_time_limit, *of_worker))
     return float(min([_WAIT_MAX_S, *(limit_s / 2 - elapsed_s for limit_s in limits)]))
 

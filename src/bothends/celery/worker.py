@@ -4,11 +4,13 @@ Both happen in the worker's main process, which sees each message before the poo
 triggers no signal and changes no result.
 """
 
+import sys
+import traceback
 from collections.abc import Callable
 from functools import partial, wraps
 from typing import Any
 
-from celery import Task, signals
+from celery import Task, current_app, signals
 from celery.exceptions import NotRegistered
 from celery.worker.consumer.consumer import logger as consumer_logger
 from celery.worker.control import Panel
@@ -21,7 +23,7 @@ from bothends.celery.calls import CALL_HEADER
 from bothends.celery.database import CeleryDatabase
 from bothends.celery.inbox_task import InboxTask, guard_run, has_inbox_option
 from bothends.celery.requests import tracked_request_class
-from bothends.celery.sending import note_replacing, sender_of
+from bothends.celery.sending import intercept_calls, note_replacing, sender_of
 from bothends.celery.tracking import CallTracker
 from bothends.telemetry import logs
 
@@ -35,17 +37,31 @@ class WorkerGuard:
         self._app = app
         self._database = database
         self._tracker = CallTracker(database)
+        self._installer = _find_importing_module()
+        self._has_worker = False
 
     def _is_guarded(self, other: Any) -> bool:  # some projects start their workers with a second Celery object
         return other is self._app or (sender_of(other) is None and other.conf.broker_read_url == self._app.conf.broker_read_url)
 
     def guard_tasks(self, sender: Any, **_: Any) -> None:
         """Prepares a worker once it has imported its tasks."""
+        self._has_worker = True
         if not self._is_guarded(sender.app):
             return
-        sender.app.bothends_time_limits = (sender.time_limit, sender.soft_time_limit)  # the command line may have set them
+        conf = sender.app.conf  # a spawned process gets the settings, and imports the modules in ``include``
+        conf.bothends_time_limits = (sender.time_limit, sender.soft_time_limit)  # the command line may have set them
+        if self._installer is not None:
+            conf.include = (*conf.include, self._installer)
         signals.task_postrun.connect(self._note_run, weak=False, dispatch_uid=f"bothends {id(self)}")
         self._guard_new_tasks(sender.app)
+
+    def guard_spawned_process(self, **_: Any) -> None:
+        """Prepares a spawned pool process, as on macOS. It runs the tasks in an unpickled copy of the application."""
+        copy = current_app._get_current_object()
+        if not self._has_worker and self._is_guarded(copy) and (sender := sender_of(self._app)) is not None:
+            if copy is not self._app:
+                intercept_calls(copy, self._database, sender.transactions)
+            self._guard_new_tasks(copy)
 
     def _guard_new_tasks(self, app: Any) -> None:
         for task in list(app.tasks.values()):
@@ -119,9 +135,17 @@ class WorkerGuard:
         return handle_unless_copy
 
 
+def _find_importing_module() -> str | None:
+    """Returns the name of the module whose import has led to this call. Returns None for the main program."""
+    frames = (frame for frame, _ in traceback.walk_stack(sys._getframe()))
+    name = next((frame.f_globals.get("__name__") for frame in frames if frame.f_code.co_name == "<module>"), None)
+    return name if name != "__main__" and name in sys.modules else None
+
+
 def guard_workers(app: Any, database: CeleryDatabase) -> None:
     guard = WorkerGuard(app, database)
     signals.worker_init.connect(guard.guard_tasks, weak=False)
+    signals.worker_process_init.connect(guard.guard_spawned_process, weak=False)
     signals.worker_ready.connect(guard.check_base_class, weak=False)
     signals.task_unknown.connect(guard.store_unknown, weak=False)
     signals.worker_shutdown.connect(guard.stop, weak=False)
