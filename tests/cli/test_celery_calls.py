@@ -194,6 +194,16 @@ def test_erasing_a_dead_letter_or_its_call_erases_both(bothends, shelf, key, is_
     assert shelf.sql("select id from {s}.parked") == []
 
 
+def test_erasing_a_dead_letter_erases_the_earlier_dead_letters_of_its_call(bothends, shelf):
+    add_letter(shelf, "before the redrive")
+    shelf.sql("update {s}.dead_letters set state = 'done'")
+    shelf.sql("delete from {s}.celery_calls")
+    add_letter(shelf)
+    add_letter(shelf, "l2", "c2")
+    bothends("erase", "--key", "l1", "--unhandled", "--yes")
+    assert shelf.sql("select message_id from {s}.dead_letters where body is not null") == [("l2",)]
+
+
 def test_a_call_is_erased_by_its_id_unless_celery_has_it(bothends, shelf):
     for state in ("waiting", "held", "ended", "sent", "arrived", "started"):
         add_call(shelf, state, state, note="eve@example.com")

@@ -22,7 +22,7 @@ from bothends.base.system.processes import lives
 from bothends.core import consequences
 from bothends.core.display import shown
 from bothends.core.lanes import LANES, lane
-from bothends.core.message_names import CELERY_TOPICS
+from bothends.core.message_names import CELERY_CALL_HEADER, CELERY_TOPICS
 from bothends.engine.relay.records import BODY, ID, KEY, SOURCE, TOPIC, added_at, rows_to_records
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.features.erasure.calls import TaskCallErasureSearch
@@ -396,11 +396,17 @@ class ErasureKeySearch:
                     self._survey.unhandled.append(UnhandledMessageToErase(database.name, "awaited", topic, id))
 
     def _search_celery_calls(self, database: AdminDatabase) -> None:
-        """Finds the Celery calls whose ids are among the keys, and the calls of the dead letters that were found."""
+        """Finds the Celery calls whose ids are among the keys, and the calls and other dead letters of the dead letters that
+        were found."""
         before = len(self._survey.rows)
         keys = self.target.keys if (self.target.topic or CELERY_TOPICS).startswith(CELERY_TOPICS) else {}
         if failed := {id: None for id in self._failed_calls if id not in keys}:
             self._search_events(database, ErasureCriteria(failed, b""), lambda _, id: id.encode() in failed)
+            self._search_received(  # a call that has failed again after a redrive has several dead letters
+                database,
+                ErasureCriteria((), CELERY_CALL_HEADER.encode(), CELERY_CALL_HEADER),
+                lambda record, id: call_of(record) in failed and not self.target.has(record, id),
+            )
         ids = [id for key in keys | failed if is_name(id := key.decode(errors="replace"))]
         for batch in chunks(ids):
             for call in database.ask(erasable_calls(database.store.admin, batch)):
