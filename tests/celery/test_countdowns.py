@@ -70,3 +70,30 @@ def test_a_countdown_for_a_quorum_queue_skips_rabbitmqs_delay_queues(on_rabbitmq
     project.until(lambda: project.calls("state, queue") == [("waiting", name)] and " ready." in project.log())
     project.sql("update bothends.celery_calls set deadline = now() returning 1")
     project.until(lambda: project.calls() == ["arrived"])
+
+
+OWN_STRATEGY = """
+def ignores_expiry(task, app, consumer):  # as the strategy of celery-batches does
+    def handle(message, *_):
+        effect(message.decode()[0][0])
+        message.ack()
+    return handle
+
+@shared_task(Strategy="shop.tasks:ignores_expiry")
+def collects(name): ...
+"""
+
+
+def test_a_revoked_countdown_does_not_reach_a_tasks_own_strategy(on_redis):
+    project = on_redis
+    project.store_results(project.broker)
+    project.tasks(OWN_STRATEGY)
+    project.migrate()
+    project.relay()
+    project.script("collects.apply_async(['revoked'], countdown=3600, task_id='revoked').revoke()")
+    project.until(lambda: project.calls() == ["sent"])
+    project.script("collects.delay('kept')")
+    project.worker("--pool", "solo")
+    project.until(lambda: "kept" in project.effects() and project.calls() == ["ended"] * 2)
+    assert (project.effects(), project.letters()) == (["kept"], [])
+    project.script("assert app.AsyncResult('revoked').state == 'REVOKED'")

@@ -20,6 +20,9 @@ CALL_HEADER = "bothends_call"
 """The header with the id of the call. All copies of a message have the same."""
 PUBLISH_HEADER = "bothends_publish"
 """The header that differs each time a call is published. A redelivery by the broker leaves it unchanged."""
+REVOKED_HEADERS = {"eta": None, "expires": "1970-01-02T00:00:00+00:00"}
+"""The headers of a revoked call. Any Celery worker discards it, stores the state REVOKED and sends ``task_revoked``, even if
+the worker has never heard of the revocation."""
 _OPTIONS_OF_THE_CLIENT = ("retry", "retry_policy", "timeout", "confirm_timeout")
 _OF_DELIVERIES = ("x-death", "x-delivery-count", "x-acquired-count", "x-first-death", "x-last-death")
 """The beginnings of the headers that brokers add to a message."""

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from bothends.celery import failures
-from bothends.celery.calls import decode_call, publish_arguments
+from bothends.celery.calls import REVOKED_HEADERS, decode_call, publish_arguments
 from bothends.celery.database import CeleryDatabase, is_database_error
 from bothends.celery.losses import LossCheck
 from bothends.celery.publishing import KombuChannel, Outcomes, Publishes, Rejection
@@ -34,9 +34,6 @@ _HOLD_MAX = 2_000
 _REFUSALS_MAX = 6
 _RETRIES = Backoff(0.5, 30.0)
 _WARN_EVERY_S = 60.0
-_EXPIRED = {"eta": None, "expires": "1970-01-02T00:00:00+00:00"}
-"""The headers of a revoked call. Any Celery worker discards it, stores the state REVOKED and sends ``task_revoked``, even if
-the worker has never heard of the revocation."""
 _log = logs.get("celery")
 
 
@@ -216,5 +213,5 @@ def _publishes_of(call: CallRow) -> Publishes:
     publishes = publish_arguments(decode_call(call.message or b""))
     skip_native_delay(publishes[0])
     if call.revoked:
-        publishes[0]["headers"] |= _EXPIRED
+        publishes[0]["headers"] |= REVOKED_HEADERS
     return publishes

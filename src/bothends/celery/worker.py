@@ -19,7 +19,7 @@ from kombu.utils.imports import symbol_by_name
 from bothends.celery import failures, revocations
 from bothends.celery.attempts import note_arguments, note_retrying
 from bothends.celery.base_classes import warn_of_displaced_base
-from bothends.celery.calls import CALL_HEADER
+from bothends.celery.calls import CALL_HEADER, REVOKED_HEADERS
 from bothends.celery.database import CeleryDatabase
 from bothends.celery.inbox_task import InboxTask, guard_run, has_inbox_option
 from bothends.celery.requests import tracked_request_class
@@ -126,6 +126,9 @@ class WorkerGuard:
                 failures.store_failed(app, tracker, message, failures.started_too_often(), "", is_counted=False)
             elif admission.is_copy:
                 _log.info("copy_dropped", task=message.headers.get("task"), id=message.headers.get("id"))
+            elif has_own_strategy and (message.headers or {}).get("expires") == REVOKED_HEADERS["expires"]:
+                # Only Celery's own strategy is sure to discard an expired message.
+                return symbol_by_name(Task.Strategy)(task, app, consumer, **options)(message, body, ack, *args, **kwargs)
             else:
                 if has_own_strategy:  # as in celery-batches; it need not report an outcome through its ``Request``
                     tracker.end(tracker.find(message), "passed to the task's own strategy")
