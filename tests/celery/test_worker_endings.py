@@ -2,10 +2,13 @@
 
 import os
 import signal
+from contextlib import closing
 
 from kombu import Queue
 
+from tests.celery.project import CeleryProject
 from tests.celery.test_losses import QUICK, outlast_a_check, register_worker, runs
+from tests.waiting import HANG_S
 
 WAITS = """
 @shared_task
@@ -145,6 +148,29 @@ def test_starts_that_could_not_be_written_count_towards_the_limit(on_each_databa
     project.script("kills.delay()")
     project.until(lambda: project.letters() or runs(project, "kills") > 5)
     assert (runs(project, "kills"), project.letters()) == (5, ["worker_lost"])
+
+
+KILLS_THE_WORKER = """
+from celery.concurrency.prefork import TaskPool
+
+# The main process never gets to record what the child reports, as when the task has taken SQLite's write lock first.
+apply_async = TaskPool.apply_async
+TaskPool.apply_async = lambda *args, accept_callback, **options: apply_async(*args, **options)
+
+@shared_task(inbox=True)
+def kills():
+    os.killpg(0, signal.SIGKILL)
+"""
+
+
+def test_a_start_counts_on_sqlite_although_the_task_kills_its_whole_worker(tmp_path, redis_url):
+    with closing(CeleryProject(tmp_path, None, redis_url)) as project:
+        project.tasks(KILLS_THE_WORKER)
+        project.migrate()
+        project.relay()
+        project.script("kills.delay()")
+        project.worker().wait(HANG_S)
+        assert project.calls("state, starts") == [("started", 1)]
 
 
 SENDS_A_COPY = """

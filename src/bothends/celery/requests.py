@@ -23,6 +23,8 @@ def tracked_request_class(request_class: Any, tracker: CallTracker) -> Any:
             super().__init_subclass__()
             if "on_success" in vars(cls):  # Celery derives a class whose ``on_success`` does not call ours
                 cls.on_success = _noting_success(cls.on_success)
+            if "execute_using_pool" in vars(cls) and tracker.must_start_early:
+                cls.execute_using_pool = _starting_first(cls.execute_using_pool)
 
         def __init__(self, message: Any, *args: Any, **kwargs: Any) -> None:
             self._leased = tracker.find(message)
@@ -31,9 +33,12 @@ def tracked_request_class(request_class: Any, tracker: CallTracker) -> Any:
                 self._leased.request = weakref.ref(self)
 
         def on_accepted(self, *args: Any, **kwargs: Any) -> Any:
-            if self._leased is not None and not self._leased.is_settled:
-                tracker.start(self._leased)  # before Celery acknowledges the message
+            self._note_start()  # before Celery acknowledges the message
             return super().on_accepted(*args, **kwargs)
+
+        def _note_start(self) -> None:
+            if self._leased is not None and not (self._leased.is_settled or self._leased.has_started):
+                tracker.start(self._leased)
 
         def reject(self, requeue: bool = False) -> None:
             if requeue and not self.acknowledged:
@@ -84,6 +89,15 @@ def tracked_request_class(request_class: Any, tracker: CallTracker) -> Any:
                 failures.store_failed(self.app, tracker, self.message, error, trace, is_counted=not self._is_rejecting)
 
     return TrackedRequest
+
+
+def _starting_first(execute: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(execute)
+    def starting(request: Any, *args: Any, **kwargs: Any) -> Any:
+        request._note_start()
+        return execute(request, *args, **kwargs)
+
+    return starting
 
 
 def _noting_success(on_success: Callable[..., Any]) -> Callable[..., Any]:

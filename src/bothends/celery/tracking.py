@@ -92,6 +92,11 @@ class CallTracker:
     def is_prefork(self) -> bool:
         return self._consumer is None or isinstance(self._consumer.pool, prefork.TaskPool)
 
+    @property
+    def must_start_early(self) -> bool:
+        """True if a start must be recorded before a child gets the task, which could take SQLite's write lock and keep it."""
+        return self._consumer is not None and self.is_prefork and not self.database.store.dialect.has_server
+
     def arrive(self, message: Any, *, uses_inbox: bool = False) -> Admission:
         headers, database = message.headers or {}, self.database
         if CALL_HEADER not in headers:
@@ -157,7 +162,7 @@ class CallTracker:
             self.write(self._releasing(call, is_voluntary=is_voluntary))
 
     def _releasing(self, call: LeasedCall, *, is_voluntary: bool = False) -> Write:
-        # The start may be missing: on SQLite, the task itself can hold the write lock for as long as it runs.
+        # The start may be missing: on SQLite, another task can hold the write lock for as long as it runs.
         more_starts = int(call.has_started and not is_voluntary) - int(call.is_start_counted)
         store, inbox = self.database.store, self.database.inbox
         return partial(receiving.release, store, inbox, call.id, self._name, call.delivery, more_starts=more_starts)
