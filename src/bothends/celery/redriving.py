@@ -79,6 +79,14 @@ def _decode(app: Any, content_type: str, body: bytes) -> Mapping[str, Any]:
     return call
 
 
+def _has_times_in_body(message: Any) -> bool:
+    """Returns whether a message with protocol 1 has ``eta`` or ``expires``. For a direct call, only its body shows that."""
+    try:
+        return any(map(message.decode().get, ("eta", "expires")))
+    except Exception:  # a serializer can raise anything, and a worker may still be able to read the message
+        return False
+
+
 def _prepare(app: Any, call: StoredCeleryCall, edited: Mapping[str, Any] | None, *, leaves_chord: bool) -> StoredCeleryCall:
     """Returns the call without its times, and with edited arguments. A task leaves its chord if that has counted its failure.
 
@@ -90,7 +98,7 @@ def _prepare(app: Any, call: StoredCeleryCall, edited: Mapping[str, Any] | None,
     is_protocol_1 = "task" not in headers
     if not is_protocol_1:
         headers |= {"eta": None, "expires": None, **(_HIDDEN if edited else {})}
-    if edited or leaves_chord or (is_protocol_1 and call.messages[0].expires_at):
+    if edited or leaves_chord or (is_protocol_1 and (call.messages[0].expires_at or _has_times_in_body(message))):
         payload = message.decode()
         if isinstance(payload, dict):
             canvas = payload
