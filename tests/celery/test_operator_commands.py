@@ -1,7 +1,62 @@
 """What Celery's workers do with a call after an operator has redriven, discarded or erased it."""
 
-from tests.celery.test_losses import redrive_all
+import os
+import signal
+
+from tests.celery.test_losses import redrive_all, register_worker, runs
+from tests.celery.test_publishing import take
 from tests.celery.test_worker_endings import prepare
+from tests.waiting import freeze
+
+
+def erase(project, key):
+    project.manage("bothends", "erase", "--key", key, "--unhandled", "--yes")
+
+
+def test_a_lost_call_that_was_discarded_or_erased_does_not_run_when_it_turns_up(on_redis):
+    project = on_redis
+    prepare(project, "")
+    register_worker(project)
+    project.script("for name in ('discarded', 'erased', 'open'): note.delay(name)")
+    messages = take(project, "default", 3)
+    project.until(lambda: project.calls() == ["dead"] * 3)
+    discarded, erased, _ = project.calls("letter")
+    numbers = dict(project.letters("message_id, id"))
+    project.manage("bothends", "dead", "discard", str(numbers[discarded]), "--yes")
+    erase(project, erased)
+    with project.connect() as connection:
+        for message in messages:
+            fields = {name: getattr(message, name) for name in ("body", "headers", "content_type", "content_encoding")}
+            connection.Producer().publish(routing_key=project.queue("default"), **fields)
+    project.worker("--pool", "solo")
+    project.until(lambda: "open" in project.effects())
+    assert project.effects() == ["open"]
+
+
+FAILS_LATER = """
+@shared_task
+def fails(name):
+    is_first(name)
+    while not Path("go").exists():
+        time.sleep(0.02)
+    raise ValueError
+"""
+
+
+def test_the_failure_of_an_erased_call_does_not_store_its_arguments_again(on_redis):
+    project = on_redis
+    prepare(project, FAILS_LATER)
+    worker = project.worker("--pool", "solo")
+    project.script("fails.delay('eve')")
+    project.until(lambda: runs(project, "eve"))
+    freeze(worker.pid)
+    project.until(project.letters)
+    erase(project, *project.calls("id"))
+    (project.folder / "go").touch()
+    os.kill(worker.pid, signal.SIGCONT)
+    project.script("note.delay('next')")
+    project.until(project.effects)
+    assert (project.calls("state, message")[0], project.letters()) == (("ended", None), [])
 
 
 def test_a_redriven_direct_call_with_protocol_1_loses_its_expiry(on_redis):

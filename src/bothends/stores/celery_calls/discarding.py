@@ -5,13 +5,12 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from bothends.core.message_names import CELERY_TASK_TYPE
-from bothends.stores.celery_calls.rows import END, ENDED_KEEP_S
+from bothends.stores.celery_calls.rows import DISCARDED, END, ENDED_KEEP_S, ERASED
 from bothends.stores.celery_calls.tracing import calls_of_letters
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.steps import Steps
 
-_ERASED = "erased"
 _END = f"update {{s}}.celery_calls set {END}, letter = null"
 _IS_LEASED = "state = 'waiting' and due_at <= {now} and deadline > {now}"
 
@@ -34,7 +33,7 @@ def end_call_of_letter(admin: AdminSteps, letter: DeadLetter) -> Steps[None]:
             f"{_END} where id = :call and state = 'dead' and letter = :letter",
             call=call,
             letter=letter.message_id,
-            note="discarded",
+            note=DISCARDED,
             keep_s=ENDED_KEEP_S,
         )
 
@@ -44,7 +43,7 @@ def end_calls_of_consumer(admin: AdminSteps, consumer: int) -> Steps[None]:
     yield admin.change(
         f"{_END} where state = 'dead' and letter in (select message_id from {{s}}.dead_letters where consumer = :consumer)",
         consumer=consumer,
-        note="discarded",
+        note=DISCARDED,
         keep_s=ENDED_KEEP_S,
     )
 
@@ -55,7 +54,7 @@ def erasable_calls(admin: AdminSteps, ids: Sequence[str]) -> Steps[list[Erasable
         "select id, task, queue, state, due_at > {now} from {s}.celery_calls where id {text:ids} and task_id <> '' "
         "and (state <> 'ended' or note <> :erased)",
         ids=admin.values(ids),
-        erased=_ERASED,
+        erased=ERASED,
     )
     return [ErasableCeleryCall._make(row) for row in result.rows]
 
@@ -68,7 +67,7 @@ def erase_calls(admin: AdminSteps, ids: Sequence[str], states: Collection[str]) 
         returning="id",
         ids=admin.values(ids),
         states=admin.values(states),
-        note=_ERASED,
+        note=ERASED,
         keep_s=ENDED_KEEP_S,
     )
     return [id for (id,) in erased.rows]

@@ -34,6 +34,7 @@ class Admission(NamedTuple):
     """The number of this delivery, if the worker has taken the lease. None if the call has no row, or has ended."""
     queue: str = ""
     is_copy: bool = False
+    """True if the message must be dropped: another has arrived first, or an operator has discarded or erased the call."""
     is_exhausted: bool = False
     """True if the call has been started too often."""
 
@@ -64,6 +65,8 @@ def arrive(store: Store, inbox: CallInbox, arrival: Arrival, lease_s: float, kee
     The first message of a call to arrive wins. Its redeliveries by the broker pass, since ``acks_late`` relies on them.
     """
     call = yield from rows.lock(store, arrival.id)
+    if call is not None and call.note in (rows.DISCARDED, rows.ERASED):
+        return Admission(is_copy=True)
     first = yield from store.markers.add(inbox.key(arrival.id), arrival.publish_id, None, keep_s=keep_s, wait=True)
     if first is not None and first.hash != arrival.publish_id:
         return Admission(is_copy=True)

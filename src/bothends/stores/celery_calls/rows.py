@@ -16,7 +16,11 @@ DEAD_CHECK_S = 3_600.0
 """How often a relay checks whether the dead letter of a dead call has been closed."""
 END = "state = 'ended', message = null, stamps = null, note = :note, changed_at = {now}, deadline = {in:keep_s}"
 WAIT = "state = 'waiting', attempts = 0, refusals = 0, note = null, changed_at = {now}, deadline = {now}"
-COLUMNS = "id, task_id, task, queue, state, message, worker, starts, attempts, refusals, uses_inbox, revoked, failed, letter"
+COLUMNS = (
+    "id, task_id, task, queue, state, message, worker, starts, attempts, refusals, uses_inbox, revoked, failed, letter, note"
+)
+DISCARDED, ERASED = "discarded", "erased"
+"""The notes of the calls that an operator has ended."""
 
 
 class CallInbox(NamedTuple):
@@ -46,6 +50,7 @@ class CallRow(NamedTuple):
     revoked: bool = False
     failed: bool = False
     letter: str | None = None
+    note: str | None = None
 
 
 def call_rows(rows: Sequence[Sequence[Any]]) -> list[CallRow]:
@@ -88,6 +93,8 @@ def store_dead(store: Store, inbox: CallInbox, call: CallRow, letter: ParkedOrDe
     earlier = yield from lock(store, call.id)
     if earlier is not None and earlier.letter == letter.id:
         return  # an earlier try has committed, but its answer was lost
+    if earlier is not None and earlier.note == ERASED:
+        return  # the call was reported as lost, but a worker still had it
     if earlier is not None and not earlier.failed:
         yield from close_letters(store, inbox, [earlier.letter])
     consumer = yield from store.markers.consumer_number(inbox.key(call.id))
