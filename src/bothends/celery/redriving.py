@@ -62,8 +62,8 @@ def _redrive_row(app: Any, database: CeleryDatabase, letter: Any, body: bytes) -
     }
     if (row := (yield from rows.lock(database.store, headers.get(CELERY_CALL_HEADER, "")))) is None:
         return False
-    if row.state != "dead":  # the call has turned up since the operator's redrive
-        return bool(row.letter == letter.id)
+    if row.state != "dead":  # unless it was given up, the call has turned up or has been redriven meanwhile
+        return row.note not in (rows.DISCARDED, rows.LETTER_CLOSED)
     if row.message is None:
         return False
     is_edited = content_hash(body).hex() != headers.get(LETTER_HASH_HEADER)

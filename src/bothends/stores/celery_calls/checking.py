@@ -6,7 +6,17 @@ from typing import NamedTuple
 
 from bothends.stores import Store
 from bothends.stores.celery_calls import rows
-from bothends.stores.celery_calls.rows import COLUMNS, DEAD_CHECK_S, END, ENDED_KEEP_S, WAIT, CallInbox, CallRow, call_rows
+from bothends.stores.celery_calls.rows import (
+    COLUMNS,
+    DEAD_CHECK_S,
+    END,
+    ENDED_KEEP_S,
+    LETTER_CLOSED,
+    WAIT,
+    CallInbox,
+    CallRow,
+    call_rows,
+)
 from bothends.stores.steps import Steps
 
 TAKEN = "taken by a worker of an earlier release"
@@ -128,7 +138,7 @@ def end_closed(store: Store, inbox: CallInbox, most: int) -> Steps[int]:
     yield admin.change(
         f"update {{s}}.celery_calls set {END}, letter = null where id {{text:ids}}",
         ids=admin.values(id for id, letter in due.rows if letter not in pending),
-        note="its dead letter was closed",
+        note=LETTER_CLOSED,
         keep_s=ENDED_KEEP_S,
     )
     return len(due.rows)

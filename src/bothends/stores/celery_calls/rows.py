@@ -21,6 +21,8 @@ COLUMNS = (
 )
 DISCARDED, ERASED = "discarded", "erased"
 """The notes of the calls that an operator has ended."""
+LETTER_CLOSED = "its dead letter was closed"
+"""The note of a dead call whose dead letter was closed in another way, such as by an earlier release."""
 
 
 class CallInbox(NamedTuple):
@@ -89,13 +91,14 @@ def close_letters(store: Store, inbox: CallInbox, letters: Sequence[str | None])
 
 
 def store_dead(store: Store, inbox: CallInbox, call: CallRow, letter: ParkedOrDeadMessage) -> Steps[None]:
-    """Stores a dead letter with its call. ``call.message`` is used only if the table has no message, as for a direct call."""
+    """Stores a dead letter with its call, and closes the call's earlier one. ``call.message`` is used only if the table has no
+    message, as for a direct call."""
     earlier = yield from lock(store, call.id)
     if earlier is not None and earlier.letter == letter.id:
         return  # an earlier try has committed, but its answer was lost
     if earlier is not None and earlier.note == ERASED:
         return  # the call was reported as lost, but a worker still had it
-    if earlier is not None and not earlier.failed:
+    if earlier is not None:
         yield from close_letters(store, inbox, [earlier.letter])
     consumer = yield from store.markers.consumer_number(inbox.key(call.id))
     yield from store.inbox.dead_letter(consumer, "", [letter])
