@@ -16,8 +16,6 @@ from bench.peers.peer import PROGRAMS, Unavailable
 __all__ = ["from_jar", "jars", "packages", "python_with", "requirement"]
 
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "bothends" / "peers"
-PYTHONS = ("3.13", "3.14")
-"""What runs the peers from PyPI: walbox wants 3.13 at least."""
 _FETCH_S = 900
 _TAIL = 5
 
@@ -45,15 +43,6 @@ def _place(name: str, *sources: Path) -> tuple[Path, bool]:
     return folder, done
 
 
-def _interpreter() -> Path:
-    home = Path(os.environ.get("PYENV_ROOT") or Path.home() / ".pyenv")
-    for version in PYTHONS:
-        for found in (shutil.which(f"python{version}"), *sorted(home.glob(f"versions/{version}*/bin/python"))):
-            if found and subprocess.run([found, "-c", ""], capture_output=True).returncode == 0:
-                return Path(found)
-    raise Unavailable(f"there is no Python {' or '.join(PYTHONS)} on this machine")
-
-
 def requirement(name: str, package: str) -> str:
     """The pinned version of ``package`` in ``programs/NAME.txt``."""
     pins = dict(line.split("==") for line in (PROGRAMS / f"{name}.txt").read_text().splitlines() if "==" in line)
@@ -63,10 +52,10 @@ def requirement(name: str, package: str) -> str:
 def python_with(name: str) -> Path:
     """The interpreter of an environment with what ``programs/NAME.txt`` pins."""
     pins = PROGRAMS / f"{name}.txt"
-    folder, done = _place(name, pins)
+    folder, done = _place(f"{name}-{sys.implementation.cache_tag}", pins)
     python = folder / "bin" / "python"
     if not done:
-        _run([_interpreter(), "-m", "venv", folder])
+        _run([sys.executable, "-m", "venv", folder])
         _run([python, "-m", "pip", "install", "-q", "--disable-pip-version-check", "--no-deps", "-r", pins])
         (folder / "complete").touch()
     return python

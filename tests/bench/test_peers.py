@@ -128,17 +128,9 @@ def test_every_peer_of_another_says_what_it_is_and_is_pinned() -> None:
         assert all(line.startswith("#") or line.count("==") == 1 for line in pins.read_text().splitlines())
 
 
-def test_a_missing_interpreter_is_a_reason(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr(fetching, "CACHE", tmp_path)
-    monkeypatch.setattr(fetching, "PYTHONS", ("0.1",))
-    with pytest.raises(Unavailable, match=r"no Python 0\.1"):
-        fetching.python_with("walbox")
-
-
 def test_what_was_fetched_is_not_fetched_again(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     calls: list[str] = []
     monkeypatch.setattr(fetching, "CACHE", tmp_path)
-    monkeypatch.setattr(fetching, "_interpreter", lambda: Path(sys.executable))
     monkeypatch.setattr(fetching, "_run", lambda words: calls.append(str(words[0])))
     assert fetching.python_with("pactix") == fetching.python_with("pactix")
     assert len(calls) == 2
