@@ -17,9 +17,13 @@ jobs:
   list:
     runs-on: ubuntu-24.04
     outputs:
+      python: ${{ steps.python.outputs.version }}
       targets: ${{ steps.read.outputs.targets }}
     steps:
       - uses: actions/checkout@v4
+      - id: python
+        name: Read the version of Python
+        run: echo "version=$(cat .python-version)" >> "$GITHUB_OUTPUT"
       - id: read
         name: List the gate and the areas
         shell: python
@@ -40,8 +44,9 @@ jobs:
     timeout-minutes: 45
     # The tests install their servers themselves, on Debian 12 as root. They kill processes, so an init must reap those.
     # The area `network` makes namespaces, which an ordinary container forbids.
+    # Python comes with the image, because the builds of actions/setup-python need a newer C library than Debian 12 has.
     container:
-      image: debian:12
+      image: python:${{ needs.list.outputs.python }}-slim-bookworm
       options: --init --shm-size 1g ${{ matrix.target == 'test-network' && '--privileged' || '' }}
     strategy:
       fail-fast: false
@@ -51,8 +56,22 @@ jobs:
       - name: Install the prerequisites
         run: |
           apt-get update
-          apt-get install --yes --no-install-recommends \
-            bzip2 ca-certificates curl git iproute2 make maven openjdk-17-jdk-headless procps python3 python3-venv
+          apt-get install --yes --no-install-recommends bzip2 ca-certificates curl git iproute2 make procps
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      - name: Install Maven
+        env:
+          VERSION: 3.10.3
+          SHA512: 7d3df2acfb4fd2a6e0e2bd19509e336484cc7c205e6c26bdba4cf5656a6513ee64d97e8de0350eb484b8e905c9b4b0058b9a14086293fed788599b593a3c16ff
+        run: |
+          archive=$RUNNER_TEMP/maven.tar.gz
+          curl --fail --silent --show-error --location --retry 3 --output "$archive" \
+            "https://repo.maven.apache.org/maven2/org/apache/maven/apache-maven/$VERSION/apache-maven-$VERSION-bin.tar.gz"
+          echo "$SHA512  $archive" | sha512sum --check
+          tar --extract --file "$archive" --directory /opt
+          echo "/opt/apache-maven-$VERSION/bin" >> "$GITHUB_PATH"
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0  # the tests of upgrades run earlier releases
