@@ -10,7 +10,7 @@ BIN := .venv/bin
 SERVICES := eval "$$(scripts/services up)"
 PYTEST = PYTHONHASHSEED=$(or $(SEED),0) $(BIN)/pytest -q --start-services --durations=15 $(if $(SEED),--seed $(SEED))
 # What these variables would change in a run does not show in its verdict.
-PLAIN := env $(addprefix -u ,PYTEST_ADDOPTS PYTHONPATH HYPOTHESIS_PROFILE PROVE_PIPELINE DJANGO_PYTHON BOTHENDS_TEST_LETTERS MAKEFLAGS)
+PLAIN := env $(addprefix -u ,PYTEST_ADDOPTS PYTHONPATH HYPOTHESIS_PROFILE PROVE_PIPELINE BOTHENDS_TEST_LETTERS MAKEFLAGS)
 RUNS := $(PLAIN) $(BIN)/python -m tests.runs
 TYPED := src scripts/services scripts/versions scripts/serving $(wildcard tests/typing)
 # What the demo's options can ask for.
@@ -78,10 +78,10 @@ prepared:
 compiled: $(STAMP)
 	@$(BIN)/python -m compileall -q src examples bench
 
-versions: $(STAMP) ## test with other versions of servers, Python and packages (part of make test-all)
+versions: $(STAMP) ## test with other versions of servers and packages (part of make test-all)
 	@scripts/versions -- $(ARGS)
 
-versions-%: $(STAMP) ## one leg of that: versions-rabbitmq, -valkey, -postgresql, -python, -lowest or -newest
+versions-%: $(STAMP) ## one leg of that: versions-rabbitmq, -valkey, -postgresql, -lowest or -newest
 	@scripts/versions $* -- $(ARGS)
 
 newest: versions-newest ## test with the newest versions of all dependencies what relies on their insides

@@ -9,7 +9,7 @@ from serving.machine import CACHE, Unavailable, run, say
 
 
 class Conda(NamedTuple):
-    """A package such as ``python=3.14``, and the folder for it. Its files name that folder, so it cannot be moved."""
+    """A package such as ``valkey-server=9``, and its folder. Its files name that folder, so it cannot be moved."""
 
     package: str
     folder: Path

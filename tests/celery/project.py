@@ -5,13 +5,14 @@ import json
 import os
 import signal
 import subprocess
+import sys
 import uuid
 from textwrap import dedent
 
 import redis
 from kombu import Connection, Queue
 
-from tests.django.project import PYTHON, Project
+from tests.django.project import Project
 from tests.waiting import HANG_S
 
 APP = """
@@ -95,7 +96,7 @@ class CeleryProject(Project):
         environment = self.environment(C_FORCE_ROOT="1", **variables)
         with (self.folder / "processes.log").open("a") as log:
             options = {"stdout": log, "stderr": log, "stdin": subprocess.DEVNULL, "start_new_session": True}
-            self.groups.append(subprocess.Popen([PYTHON, *arguments], cwd=self.folder, env=environment, **options))
+            self.groups.append(subprocess.Popen([sys.executable, *arguments], cwd=self.folder, env=environment, **options))
         return self.groups[-1]
 
     def kill(self, process):

@@ -1,4 +1,4 @@
-"""A Django project in a folder, with the app ``shop``. ``DJANGO_PYTHON`` names another interpreter for it."""
+"""A Django project in a folder, with the app ``shop``."""
 
 import os
 import signal
@@ -14,7 +14,6 @@ import psycopg
 
 from tests.waiting import HANG_S, until
 
-PYTHON = os.environ.get("DJANGO_PYTHON", sys.executable)
 MANAGE = """
 import os, sys
 from django.core.management import execute_from_command_line
@@ -107,7 +106,7 @@ class Project:
     def call(self, *arguments, status=0, **variables):
         """Runs Python in the folder, and returns all that it prints."""
         done = subprocess.run(
-            [PYTHON, *arguments],
+            [sys.executable, *arguments],
             cwd=self.folder,
             env=self.environment(**variables),
             text=True,
@@ -135,7 +134,7 @@ class Project:
         with (self.folder / "processes.log").open("a") as log:
             self.started.append(
                 subprocess.Popen(
-                    [PYTHON, "manage.py", *arguments],
+                    [sys.executable, "manage.py", *arguments],
                     cwd=self.folder,
                     env=self.environment(**variables),
                     stdout=log,

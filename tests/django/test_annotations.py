@@ -1,4 +1,4 @@
-"""``Task`` and ``TaskResult`` are generic in the backport, which the locked environment has, and not in Django 6."""
+"""``Task`` and ``TaskResult`` are generic in the backport, which Django 5.2 uses, and not in Django 6."""
 
 import re
 from pathlib import Path

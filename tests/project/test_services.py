@@ -246,12 +246,12 @@ def test_rabbitmq_4_replaces_debians_once_and_has_data_of_its_own(rabbitmq, path
 
 @pytest.mark.parametrize(("ci", "status"), [("", 0), ("true", 1)])
 def test_a_version_that_cannot_be_installed_is_one_line_and_fails_only_in_ci(tmp_path, path, ci, status):
-    environment = {"PATH": str(path), "XDG_CACHE_HOME": str(tmp_path), "CI": ci}
-    done = subprocess.run([SCRIPT.with_name("versions"), "python"], env=environment, capture_output=True, text=True)
+    environment = {"PATH": str(path), "XDG_CACHE_HOME": str(tmp_path), "BOTHENDS_SERVICES_DIR": str(tmp_path), "CI": ci}
+    done = subprocess.run([SCRIPT.with_name("versions"), "valkey"], env=environment, capture_output=True, text=True)
     assert done.returncode == status
     assert done.stderr.splitlines() == [
-        "versions: python: NOT TESTED: python=3.14 comes from conda-forge, and micromamba is not installed",
-        *["versions: FAILED: python"] * status,
+        "versions: valkey: NOT TESTED: valkey-server=9 comes from conda-forge, and micromamba is not installed",
+        *["versions: FAILED: valkey"] * status,
     ]
 
 
