@@ -116,7 +116,10 @@ def _below_assignment(name: str) -> str:
     for path in sorted([*(ROOT / "src/bothends").glob("*.py"), *(ROOT / "src/bothends/base").glob("*.py")]):
         for pair in pairwise(ast.parse(path.read_text("utf-8")).body):
             match pair:
-                case ast.AnnAssign(target=ast.Name(id=target)), ast.Expr(value=ast.Constant(value=str(text))) if target == name:
+                case (
+                    ast.AnnAssign(target=target) | ast.Assign(targets=[target]) | ast.TypeAlias(name=target),
+                    ast.Expr(value=ast.Constant(value=str(text))),
+                ) if ast.unparse(target) == name:
                     return text
     return ""
 
