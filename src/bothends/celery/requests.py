@@ -10,7 +10,7 @@ from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceed
 
 from bothends.celery import failures
 from bothends.celery.outages import SentAgain
-from bothends.celery.tracking import CallTracker
+from bothends.celery.tracking import CallTracker, LeasedCall
 
 _FINISHED = "finished"
 
@@ -21,10 +21,7 @@ def tracked_request_class(request_class: Any, tracker: CallTracker) -> Any:
 
         def __init_subclass__(cls) -> None:
             super().__init_subclass__()
-            if "on_success" in vars(cls):  # Celery derives a class whose ``on_success`` does not call ours
-                cls.on_success = _noting_success(cls.on_success)
-            if "execute_using_pool" in vars(cls) and tracker.must_start_early:
-                cls.execute_using_pool = _starting_first(cls.execute_using_pool)
+            _wrap_overrides(cls, tracker)
 
         def __init__(self, message: Any, *args: Any, **kwargs: Any) -> None:
             self._leased = tracker.find(message)
@@ -33,12 +30,8 @@ def tracked_request_class(request_class: Any, tracker: CallTracker) -> Any:
                 self._leased.request = weakref.ref(self)
 
         def on_accepted(self, *args: Any, **kwargs: Any) -> Any:
-            self._note_start()  # before Celery acknowledges the message
+            _note_start(self._leased, tracker)  # before Celery acknowledges the message
             return super().on_accepted(*args, **kwargs)
-
-        def _note_start(self) -> None:
-            if self._leased is not None and not (self._leased.is_settled or self._leased.has_started):
-                tracker.start(self._leased)
 
         def reject(self, requeue: bool = False) -> None:
             if requeue and not self.acknowledged:
@@ -91,10 +84,23 @@ def tracked_request_class(request_class: Any, tracker: CallTracker) -> Any:
     return TrackedRequest
 
 
-def _starting_first(execute: Callable[..., Any]) -> Callable[..., Any]:
+def _wrap_overrides(cls: Any, tracker: CallTracker) -> None:
+    """Extends the methods of a class that Celery derives from ours, because they do not call the inherited ones."""
+    if "on_success" in vars(cls):
+        cls.on_success = _noting_success(cls.on_success)
+    if "execute_using_pool" in vars(cls) and tracker.must_start_early:
+        cls.execute_using_pool = _starting_first(cls.execute_using_pool, tracker)
+
+
+def _note_start(call: LeasedCall | None, tracker: CallTracker) -> None:
+    if call is not None and not (call.is_settled or call.has_started):
+        tracker.start(call)
+
+
+def _starting_first(execute: Callable[..., Any], tracker: CallTracker) -> Callable[..., Any]:
     @wraps(execute)
     def starting(request: Any, *args: Any, **kwargs: Any) -> Any:
-        request._note_start()
+        _note_start(request._leased, tracker)
         return execute(request, *args, **kwargs)
 
     return starting
