@@ -4,7 +4,8 @@ from tests.celery.test_guide import FLASK_APPLICATION, code
 from tests.waiting import HANG_S
 
 SPAWN = f"""
-import billiard
+import billiard, os
+os.environ["FORKED_BY_MULTIPROCESSING"] = "1"  # Celery 5.7 sets it; without it, 5.4 runs no task in a spawned process
 billiard.set_start_method("spawn", force=True)
 CELERY_WORKER_PROC_ALIVE_TIMEOUT = {HANG_S}
 """
