@@ -2,6 +2,7 @@
 
 import enum
 import math
+from collections.abc import Callable
 from typing import Any, NamedTuple, Protocol
 
 from bothends.errors import Blame, BothendsError
@@ -48,9 +49,21 @@ class CommitRefused(BothendsError):
     blame = Blame.HANDLER
 
 
+class CommittedFirst(NamedTuple):
+    """A statement that is committed by itself before a transaction begins. ``on_commit`` gets its result at once, even if the
+    transaction's first statement then waits or fails."""
+
+    statement: Sql
+    on_commit: Callable[[SqlResult], None]
+
+
 class Connection(Protocol):
     """A database connection that bothends has opened. It is in autocommit mode outside ``begin`` .. ``commit``/``rollback``.
-    Only the thread that owns it may use or close it, except for ``cancel``."""
+    Only the thread that owns it may use or close it, except for ``cancel``.
+
+    A connection may also have the method ``begin_after(committed: CommittedFirst, first: Sql)``, which saves a round trip over
+    ``execute`` followed by ``begin_with``.
+    """
 
     driver: Any
     """The driver's own connection, which handlers get."""

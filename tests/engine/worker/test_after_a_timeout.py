@@ -16,6 +16,7 @@ from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
 from bothends.engine.handling.transactions.verdict import UnattributedFailure
 from bothends.errors import StoreUnavailable
 from bothends.stores.inbox_types import UnfinishedHandlerRun
+from bothends.stores.steps import Sql
 from tests.engine.worker.conftest import TOPIC, Desk
 from tests.engine.worker.working import publish, time_out, working
 from tests.waiting import HANG_S, until
@@ -96,6 +97,7 @@ def test_a_start_marker_that_a_stop_during_an_outage_leaves_makes_no_suspect(des
     failed = threading.Event()
 
     def admit(*arguments, **options):
+        yield Sql("select 1")
         failed.set()
         raise StoreUnavailable("the connection was lost")
 

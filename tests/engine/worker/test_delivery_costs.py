@@ -55,10 +55,10 @@ def count(work: Callable[[], object]) -> tuple[int, int]:
     return round_trips, len(frames)
 
 
-@pytest.mark.parametrize(("handler", "round_trips", "calls_max"), [(plain, 4, 235), (with_effects, 6, 373)])
+@pytest.mark.parametrize(("handler", "round_trips", "calls_max"), [(plain, 3, 235), (with_effects, 6, 373)])
 def test_a_delivery_has_a_budget(pg_store: Store, handler: Callable[..., None], round_trips: int, calls_max: int) -> None:
-    """The round trips are the start marker, BEGIN with the admission, the handler's statement, and the check with COMMIT.
-    ``ctx.once`` adds two. Lower ``calls_max`` when the path gets shorter."""
+    """The round trips are the start marker with BEGIN and the admission, the handler's statement, and the check with COMMIT.
+    With effects the marker travels alone, and ``ctx.once`` adds two. Lower ``calls_max`` when the path gets shorter."""
     desk = Desk(pg_store).declare(handler, effects=handler is with_effects)
     runner = desk.runner()
     try:
@@ -70,7 +70,7 @@ def test_a_delivery_has_a_budget(pg_store: Store, handler: Callable[..., None], 
         assert counted_trips == round_trips
         assert calls <= calls_max
         prepared = runner.connection.driver.execute("select statement from pg_prepared_statements").fetchall()
-        assert len(prepared) == round_trips  # all but BEGIN and COMMIT
+        assert len(prepared) == (4 if handler is plain else 6)  # all but BEGIN and COMMIT
     finally:
         runner.close()
         desk.close()

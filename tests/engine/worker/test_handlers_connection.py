@@ -174,7 +174,7 @@ def test_ids_are_unicode_whatever_encoding_the_database_suggests(postgresql_url:
         desk.close()
 
 
-@pytest.mark.parametrize("when", ["begin_with", "commit_with"])
+@pytest.mark.parametrize("when", ["begin_after", "commit_with"])
 def test_a_run_that_is_cancelled_among_our_statements_leaves_nothing_open(desk: Desk, when: str) -> None:
     """Else the inbox rows of what was cancelled would be committed with the next batch, and its handlers never run."""
 
@@ -192,11 +192,11 @@ def test_a_run_that_is_cancelled_among_our_statements_leaves_nothing_open(desk: 
         asked = getattr(connection, when)
         records = [desk.record("1", "a"), desk.record("2", "b")]
 
-        async def cancelled(statement: Sql) -> SqlResult | None:
+        async def cancelled(*statements: Any) -> SqlResult | None:
             if when == "commit_with":
                 runner.cancel()
                 await asyncio.sleep(0)
-            found: SqlResult | None = await asked(statement)
+            found: SqlResult | None = await asked(*statements)
             runner.cancel()
             await asyncio.sleep(0)
             return found

@@ -55,7 +55,7 @@ def trips(monkeypatch: pytest.MonkeyPatch) -> list[None]:
     return counted
 
 
-@pytest.mark.parametrize(("pipeline", "writes_max", "expected"), [(False, 1000, 103), (True, 1000, 4), (True, 40, 8)])
+@pytest.mark.parametrize(("pipeline", "writes_max", "expected"), [(False, 1000, 102), (True, 1000, 3), (True, 40, 7)])
 def test_the_round_trips_of_a_hundred_messages(
     pg: Desk,
     trips: list[None],

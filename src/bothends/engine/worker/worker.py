@@ -159,7 +159,7 @@ class Worker:
             succeeds=succeeds,
             features=features,
         )
-        self._batch_sizer = BatchSizer(transaction_s, timed=timed)
+        self._batch_sizer = BatchSizer(transaction_s, timed=timed, timeout_s=consumer.timeout_s)
         self._broker_id = ""
         self._topic_ids: dict[str, str] = {}
         self._registry = _make_registry(consumer, registry_url)

@@ -24,7 +24,7 @@ from bothends.base.config import passwords
 from bothends.base.config.urls import mask, normal_database, parts_of
 from bothends.base.system.executors import in_own_thread
 from bothends.errors import ConfigError, MissingExtra, StoreUnavailable
-from bothends.stores.connection import CommitRefused, NoAnswer
+from bothends.stores.connection import CommitRefused, CommittedFirst, NoAnswer
 from bothends.stores.guard import Guard
 from bothends.stores.postgresql.dialect import POSTGRESQL, apply_corrections, wrong_settings
 from bothends.stores.postgresql.encoding import fitted, restored
@@ -45,7 +45,7 @@ try:
     from psycopg.pq import ConnStatus, Format, TransactionStatus
     from psycopg.rows import tuple_row
 
-    from bothends.stores.postgresql.round_trips import SqlPipelineSender
+    from bothends.stores.postgresql.round_trips import EarlyResult, SqlPipelineSender
 except ImportError as error:  # pragma: no cover - the extras are installed in our tests
     _WITHOUT_WHEEL = "free-threaded Python has no psycopg-binary, so install libpq, and pip install 'psycopg[pool]<3.4'"
     _FREE_THREADED = "t" in getattr(sys, "abiflags", "")
@@ -58,6 +58,7 @@ _NO_DATABASE = re.compile(r'database "(.+?)" does not exist')
 # BEGIN names the isolation level, because a role may have another default. Under REPEATABLE READ, a statement that has waited
 # for another transaction would not see what that one committed.
 BEGIN, COMMIT = Sql("begin isolation level read committed"), Sql("commit")
+_COMMIT_AND_BEGIN = Sql("commit and chain")
 _READ_ONLY = Sql("set transaction read only")
 _REST_S = 1.0
 """Seconds for which a rollback waits for a statement that another task still runs."""
@@ -281,6 +282,18 @@ class _PostgresqlConnectionBase:
     def _beginning(self) -> list[Sql | BoundSqlStatement]:
         return [BEGIN] if self.pooler is None else [BEGIN, *self.pooler.after_begin()]
 
+    def begin_after(self, committed: CommittedFirst, first: Sql, /) -> Any:
+        """Commits one statement, begins a transaction and executes its ``first`` statement, all in one round trip. Returns the
+        result of ``first``, or on an asynchronous connection a coroutine."""
+        before: Sequence[Sql] = ()
+        after: Sequence[Sql | BoundSqlStatement] = ()
+        if (pooler := self.pooler) is not None:
+            # An ORM's settings belong to the second transaction only. Once committed, they would outlast its rollback, and
+            # reach the pooler's next client.
+            before, after = [*pooler.corrections, *pooler.time_limit()], pooler.after_begin()
+        statements = [BEGIN, *before, committed.statement, _COMMIT_AND_BEGIN, *after, first]
+        return self._at_once(statements, early=EarlyResult(1 + len(before), committed.on_commit))
+
     def _committing(self, checks: Sequence[Sql]) -> tuple[list[Sql], int]:
         """Returns the statements that commit the transaction, and the index of COMMIT among them. Raises CommitRefused if there
         is no healthy transaction."""
@@ -338,14 +351,14 @@ class _PostgresqlConnectionBase:
         return result
 
     def _sending(
-        self, statements: Sequence[Sql | BoundSqlStatement], place: int, text: str | None
+        self, statements: Sequence[Sql | BoundSqlStatement], place: int, text: str | None, early: EarlyResult | None
     ) -> Generator[Any, Any, SqlResult]:
         """Returns the psycopg generator that sends statements in one round trip. They are only prepared on a worker's direct
         connection, and not after a handler has left session state, since it may also have deallocated the prepared
         statements."""
         guard = self._guard
         prepare = self.pooler is None and guard is not None and not guard.left_session_state
-        return self._round_trips.send(statements, place, prepare=prepare, query=text)
+        return self._round_trips.send(statements, place, prepare=prepare, query=text, early=early)
 
 
 class PostgresqlConnection(_PostgresqlConnectionBase):
@@ -373,9 +386,15 @@ class PostgresqlConnection(_PostgresqlConnectionBase):
         rows = cursor.fetchall() if cursor.rownumber is not None else []
         return restored(SqlResult(rows, cursor.rowcount, cursor.statusmessage or ""), self._codec)
 
-    def _at_once(self, statements: Sequence[Sql | BoundSqlStatement], place: int = -1, text: str | None = None) -> SqlResult:
+    def _at_once(
+        self,
+        statements: Sequence[Sql | BoundSqlStatement],
+        place: int = -1,
+        text: str | None = None,
+        early: EarlyResult | None = None,
+    ) -> SqlResult:
         with self.driver.lock:
-            result: SqlResult = self.driver.wait(self._sending(statements, place, text))
+            result: SqlResult = self.driver.wait(self._sending(statements, place, text, early))
         return result
 
     def begin(self) -> None:
@@ -436,10 +455,14 @@ class PostgresqlAsyncConnection(_PostgresqlConnectionBase):
         return restored(SqlResult(rows, cursor.rowcount, cursor.statusmessage or ""), self._codec)
 
     async def _at_once(
-        self, statements: Sequence[Sql | BoundSqlStatement], place: int = -1, text: str | None = None
+        self,
+        statements: Sequence[Sql | BoundSqlStatement],
+        place: int = -1,
+        text: str | None = None,
+        early: EarlyResult | None = None,
     ) -> SqlResult:
         async with self.driver.lock:
-            result: SqlResult = await self.driver.wait(self._sending(statements, place, text))
+            result: SqlResult = await self.driver.wait(self._sending(statements, place, text, early))
         return result
 
     async def begin(self) -> None:

@@ -4,7 +4,7 @@ A psycopg cursor needs three times as many Python calls for a statement, and psy
 reads. Every release can cost a context switch.
 """
 
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from typing import Any, NamedTuple
 
 import psycopg
@@ -38,6 +38,14 @@ class _PreparedStatementKey(NamedTuple):
 
     query: bytes
     types: Sequence[int] | None
+
+
+class EarlyResult(NamedTuple):
+    """Asks for the result at index ``place`` before the later statements have run. ``take`` gets it as soon as the statement
+    after it, such as its COMMIT, has succeeded too."""
+
+    place: int
+    take: Callable[[SqlResult], None]
 
 
 def result_of(context: AdaptContext, pgresult: Any) -> SqlResult:
@@ -77,7 +85,13 @@ class SqlPipelineSender:
         )
 
     def send(
-        self, statements: Sequence[Sql | BoundSqlStatement], place: int = -1, *, prepare: bool = False, query: str | None = None
+        self,
+        statements: Sequence[Sql | BoundSqlStatement],
+        place: int = -1,
+        *,
+        prepare: bool = False,
+        query: str | None = None,
+        early: EarlyResult | None = None,
     ) -> Generator[Any, Any, SqlResult]:
         """Sends the statements in one round trip, and returns the result of the one at index ``place``. If a statement fails,
         its error is raised; the later ones have not run. This is a generator for the driver's ``wait``.
@@ -105,7 +119,9 @@ class SqlPipelineSender:
                 requests.append((pgconn.send_query_prepared, (name, values, formats, self._result_format)))
             else:
                 requests.append((pgconn.send_query_params, (encoded, values, types, formats, self._result_format)))
-        answers = yield from self._exchange(requests)
+        if early is not None:  # the server keeps its answers in a buffer until it is told to send them
+            requests.insert(early.place + 2, (pgconn.send_flush_request, ()))
+        answers = yield from self._exchange(requests, early)
         result = result_of(self._transformer, answers[place])
         return result if self.codec is None else restored(result, self.codec)
 
@@ -126,7 +142,9 @@ class SqlPipelineSender:
             cache._rotate()
         return name  # type: ignore[no-any-return]
 
-    def _exchange(self, requests: Sequence[tuple[Any, Sequence[Any]]]) -> Generator[Any, Any, list[Any]]:
+    def _exchange(
+        self, requests: Sequence[tuple[Any, Sequence[Any]]], early: EarlyResult | None = None
+    ) -> Generator[Any, Any, list[Any]]:
         """Calls each libpq send function in ``requests`` with its arguments, in one pipeline, and returns the result of each.
         Raises the first error."""
         pgconn = self._driver.pgconn
@@ -158,6 +176,8 @@ class SqlPipelineSender:
                 # Raise the error only after the sync. Unread answers would otherwise be taken for those of the next statements.
                 if status not in _GOOD and failed is None:
                     failed = answer
+                if early is not None and len(answers) == early.place + 2 and failed is None:
+                    early.take(restored(result_of(self._transformer, answers[early.place]), self.codec))
                 pgconn.get_result()  # returns at once, with the None that ends each statement's results
         except psycopg.OperationalError:
             # If the server sent an error before it closed the connection, raise that error below: it says why.

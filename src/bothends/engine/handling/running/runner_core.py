@@ -353,6 +353,10 @@ class HandlerRunnerBase[K: Connection | AsyncConnection](HandlerConnectionManage
     def _execute_on_connection(self, command: Command, attached: ConnectionWithOrmAdapter[K]) -> Calls[Any]:
         if isinstance(command, BeginTransactionCommand):
             self._begin_statement = command.first
+            if (after := command.after) is not None:
+                if (begin_after := getattr(attached.connection, "begin_after", None)) is not None:
+                    return (yield partial(begin_after, after, command.first))
+                after.on_commit((yield partial(attached.connection.execute, after.statement)))
             return (yield partial(attached.connection.begin_with, command.first))
         if isinstance(command, Sql):
             return (yield partial(attached.connection.execute, command))

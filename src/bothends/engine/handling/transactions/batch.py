@@ -23,7 +23,7 @@ from bothends.engine.handling.transactions.consumer_config import ConsumerRuntim
 from bothends.engine.handling.transactions.crash_suspects import Name
 from bothends.engine.handling.transactions.dead_letter_topic import redrive_republished
 from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery, problem_failure
-from bothends.engine.handling.transactions.handler_calls import compute_deadline_s
+from bothends.engine.handling.transactions.handler_calls import compute_deadline_s, may_call_user_code
 from bothends.engine.handling.transactions.newer_workers import WAITS_FOR_HANDLER, mark_handled_elsewhere, wait_for_newer_worker
 from bothends.engine.handling.transactions.old_copies import (
     find_reason_to_refuse,
@@ -130,7 +130,8 @@ class FetchedBatchProcessor(MessageProcessorBase):
         writes = PendingOutcomeWrites()
         # The inbox rows are written before any handler runs. A concurrent transaction with the same message then waits for this
         # one, and finds a duplicate if it commits.
-        transaction, fresh, waiting = yield from execute_bookkeeping(self._begin_and_deduplicate(part, writes))
+        beginning = self._begin_and_deduplicate(part, writes, needs_marker=any(map(may_call_user_code, part)))
+        transaction, fresh, waiting = yield from execute_bookkeeping(beginning)
         settled = dict(writes.outcomes)
         runs = [d for d in part if d not in settled and not self._settle_if_not_runnable(d, waiting, writes)]
         if self.config.consumer.sequenced:
@@ -175,7 +176,7 @@ class FetchedBatchProcessor(MessageProcessorBase):
         self._is_out_of_time = self.calls.late_failure is None
 
     def _begin_and_deduplicate(
-        self, part: Sequence[Delivery], writes: PendingOutcomeWrites
+        self, part: Sequence[Delivery], writes: PendingOutcomeWrites, *, needs_marker: bool = False
     ) -> Commands[tuple[str | None, set[Name], dict[OrderingKey, str]]]:
         """Begins the transaction and adds the inbox rows. Returns the transaction's id (None if there are only duplicates),
         the names of new messages, and the keys that wait. Adds the outcomes of duplicates to ``writes``."""
@@ -183,9 +184,11 @@ class FetchedBatchProcessor(MessageProcessorBase):
         first = _find_inbox_row_owners(part)
         entries = [NewInboxEntry(*name, d.hash) for name, d in first.items()] if config.consumer.inbox else []
         timeout_ms = self._choose_lock_timeout_ms(part)
-        admitted = yield from begin_with(
-            self.inbox.admit(config.number, entries, lock_timeout_ms=timeout_ms, lease_s=config.silent_s),
-        )
+        admit = self.inbox.admit(config.number, entries, lock_timeout_ms=timeout_ms, lease_s=config.silent_s)
+        began_s = config.batch_sizer.clock()
+        admitted = yield from self.marker.write_and_begin(admit) if needs_marker else begin_with(admit)
+        if needs_marker and config.store.dialect.has_server:
+            config.batch_sizer.record_round_trip(config.batch_sizer.clock() - began_s)
         fresh: set[tuple[str, str]] = set(admitted.fresh) if config.consumer.inbox else set(first)
         if len(fresh) == len(part) and admitted.waiting == frozenset() and not self._has_old_copies:
             return admitted.transaction, fresh, {}  # all are new, and no key waits

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from msgspec import Struct, field
 
 from bothends.errors import BothendsError, StoreUnavailable
-from bothends.stores.connection import DriverTransactionState
+from bothends.stores.connection import CommittedFirst, DriverTransactionState
 from bothends.stores.steps import Sql, Steps
 
 if TYPE_CHECKING:
@@ -75,6 +75,7 @@ class BeginTransactionCommand(Struct):
     """Sends BEGIN together with the first statement of the transaction. The answer is that statement's result."""
 
     first: Sql
+    after: CommittedFirst | None = None
 
 
 class CommitCommand(Struct):
@@ -173,11 +174,11 @@ class Superseded(BaseException):
     This is not an error, so ``except Exception`` must not catch it."""
 
 
-def begin_with[T](steps: Steps[T]) -> Commands[T]:
+def begin_with[T](steps: Steps[T], after: CommittedFirst | None = None) -> Commands[T]:
     """Begins a transaction together with the first statement of ``steps``, then runs the other ones. Returns the result
-    of ``steps``."""
+    of ``steps``. ``after`` is committed before, in the same round trip if the connection can do that."""
     try:
-        answer = yield BeginTransactionCommand(next(steps))
+        answer = yield BeginTransactionCommand(next(steps), after)
         while True:
             answer = yield steps.send(answer)
     except StopIteration as done:

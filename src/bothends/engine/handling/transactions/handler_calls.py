@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from bothends.core.consuming import is_not_sent
 from bothends.core.message_names import subtype_of
+from bothends.engine.handling.transactions.batch_sizer import OVERTIME_FACTOR
 from bothends.engine.handling.transactions.commands import (
     CallHandlerCommand,
     Commands,
@@ -34,10 +35,6 @@ from bothends.engine.handling.transactions.verdict import (
 from bothends.errors import StoreUnavailable, Undecodable
 
 DEADLOCK = "its transaction was aborted by a deadlock"
-
-_OVERTIME_FACTOR = 2
-"""A transaction ends early if it takes this many times as long as it should. Smaller delays are accepted, since one more
-COMMIT would cost more."""
 
 
 class RolledBackHandlerRuns(NamedTuple):
@@ -219,6 +216,8 @@ class HandlerCaller:
             batch_sizer.record_call(
                 head.handler.event.type, seconds, len(deliveries), called.error is not None, subtype_of(head.message)
             )
+            if head.handler.batch and called.error is None:
+                batch_sizer.record_batch_call(head.handler.event.type, seconds, len(deliveries))
         if enter is None and (self.slowest_run is None or seconds > self.slowest_run[0]):
             self.slowest_run = seconds, head
         self._handler_overran = self._handler_overran or seconds > self._config.timeout_of(head.handler)
@@ -301,7 +300,7 @@ class HandlerCaller:
 def compute_deadline_s(config: ConsumerRuntime) -> float:
     """Returns the time, by ``BatchSizer.clock``, at which a batch that begins now has taken too long, so that its remaining
     messages must be given back."""
-    return config.batch_sizer.clock() + _OVERTIME_FACTOR * config.batch_sizer.transaction_s
+    return config.batch_sizer.clock() + OVERTIME_FACTOR * config.batch_sizer.transaction_s
 
 
 def may_call_user_code(delivery: Delivery) -> bool:

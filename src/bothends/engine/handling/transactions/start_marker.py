@@ -4,7 +4,9 @@ must not overlap with others: those of crash suspects, and copies of a message w
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
+from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from itertools import takewhile
 from typing import NamedTuple
 
@@ -21,13 +23,16 @@ from bothends.engine.handling.transactions.commands import (
     NotBegun,
     RunHandlerAloneCommand,
     SleepCommand,
+    begin_with,
 )
 from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspect, Name, names_of
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.verdict import execute_bookkeeping
+from bothends.stores.connection import CommittedFirst
 from bothends.stores.inbox_types import LAPSES_MAX
 from bothends.stores.rows import queue_key
+from bothends.stores.steps import SqlResult, Steps
 
 _LAPSES_TRIES = 100
 """The number of tries to store a suspect's lapses while another writer has locked the SQLite file. If all fail, its next crash
@@ -75,8 +80,12 @@ class StartMarker:
     ) -> Commands[None]:
         """Commits a start marker for these messages, unless one is already open. A crash suspect's marker also stores its
         number of crashes."""
-        if self.id is not None:
-            return
+        if self.id is None:
+            yield from self._insert(deliveries, suspect=suspect, alone=alone)
+
+    def _insert(
+        self, deliveries: Sequence[Delivery], *, suspect: CrashSuspect | None = None, alone: bool = False
+    ) -> Steps[None]:
         self.id = yield from self._inbox.mark_start(
             self._config.number,
             self._config.worker,
@@ -171,28 +180,41 @@ class BatchStartMarker(StartMarker):
     def write(
         self, deliveries: Sequence[Delivery], *, suspect: CrashSuspect | None = None, alone: bool = False
     ) -> Commands[None]:
-        """Commits a start marker for these messages, unless the open one covers them. Known duplicates are left out, because
-        each would otherwise run alone after a crash. At least one name is kept, because a leftover marker is deleted only with
-        its last suspect."""
+        """Commits a start marker for these messages, unless the open one covers them."""
         if self._covers(deliveries[0]):
             return
         yield from self.delete()  # a transaction with only duplicates has not deleted the old marker
+        yield from self._insert(self._choose_marked(deliveries), suspect=suspect, alone=alone)
+
+    def _choose_marked(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
+        """Notes that the next marker covers these messages, and returns those that it names. Known duplicates are left out,
+        because each would otherwise run alone after a crash. At least one name is kept, because a leftover marker is deleted
+        only with its last suspect."""
         marked = self._marked = list(deliveries)
-        fresh = [d for d in marked if d.name not in self._duplicates]
-        yield from super().write(fresh or marked[:1], suspect=suspect, alone=alone)
+        return [d for d in marked if d.name not in self._duplicates] or marked[:1]
+
+    def write_and_begin[T](self, steps: Steps[T]) -> Commands[T]:
+        """Like ``begin_with``, but first commits one start marker for the remaining messages of the batch, unless one is open.
+        PostgreSQL gets both in one round trip."""
+        if self.id is not None:
+            return (yield from begin_with(steps))
+        left = takewhile(lambda d: d.waiting is not None or not d.effects, (d for d in self._batch if d.outcome is None))
+        insert = self._insert(self._choose_marked(list(left)))
+        if not self._config.store.dialect.has_server:
+            yield from insert
+            return (yield from begin_with(steps))
+        return (yield from begin_with(steps, CommittedFirst(next(insert), partial(_finish, insert))))
 
     def write_ahead(self, part: Sequence[Delivery]) -> Commands[bool]:
-        """Commits one start marker for all remaining messages of the batch. A message with ``effects=True`` gets a marker of
-        its own, so that other workers wait only for the call that has begun. Returns True if such a message was found to be
-        new, and its key not blocked."""
+        """Commits a start marker for a message with ``effects=True``. It gets one of its own, so that other workers wait only
+        for the call that has begun. Returns True if the message was found to be new, and its key not blocked. Other messages
+        get their marker from ``write_and_begin``."""
         head = part[0]
         if self._covers(head):
             return False
+        yield from self.delete()  # a transaction with only duplicates has not deleted the old marker
         if head.waiting is not None or not head.effects:
-            left = [d for d in self._batch if d.outcome is None]
-            yield from self.write(list(takewhile(lambda d: d.waiting is not None or not d.effects, left)))
             return False
-        yield from self.delete()
         self._marked = [head]
         self.written_s = None
         # One statement writes the marker and checks the inbox and the key, which saves a round trip before the handler.
@@ -208,6 +230,13 @@ class BatchStartMarker(StartMarker):
 
     def _covers(self, delivery: Delivery) -> bool:
         return self.id is not None and delivery in self._marked
+
+
+def _finish(steps: Steps[None], result: SqlResult) -> None:
+    """Gives ``steps`` the result of their only statement."""
+    with suppress(StopIteration):
+        steps.send(result)
+        raise AssertionError("a start marker is written with one statement")
 
 
 def _pause_before_run(seconds: float) -> Commands[None]:

@@ -284,7 +284,7 @@ class MessageProcessorBase(ABC):
             if suspect is not None:
                 is_gated = self._gate_check is not None
                 yield from execute_bookkeeping(self.marker.isolate_suspect(part, suspect, is_gated=is_gated))
-            elif self._gate_check is not None:
+            elif self._gate_check is not None or on_dead is not None:
                 yield from execute_bookkeeping(self.marker.write(part))
             else:
                 is_checked = yield from execute_bookkeeping(self.marker.write_ahead(part))
