@@ -25,7 +25,7 @@ times ``transaction_s``, so that it does not have to end early."""
 _CALL_FACTOR = 1.5
 """A batch handler's call may take this many times as long as its shortest one, which holds its locks for that long anyway."""
 _SLOW_CALL_FACTOR, _TIMEOUT_SHARE = 10, 0.25
-"""A call that takes more than this many times ``transaction_s``, or this share of its timeout, gets no more messages than fit."""
+"""A call that takes more than this many times ``transaction_s``, or this share of its timeout, is not extended."""
 _CALLS_BETWEEN_TRIES = 50
 _WEIGHT = 0.2
 """The weight of the newest message in the average time per message."""
