@@ -1,8 +1,8 @@
 """`python -m bench [NAMES...] [--quick] [--json FILE] [--rounds N]`: measure, write results, plots and docs/benchmarks.md.
 
 A goal that is missed is shown, and does not fail the command. A bench that fails does, after the others have run.
-``--quick`` runs the smallest measurement that means anything. It prints and writes nothing but FILE, as do ``--only`` and
-``--against``.
+``--quick`` runs the smallest measurement that means anything. It prints and writes nothing but FILE, as do ``--only``,
+``--against`` and the bench ``baseline``, which always compares with another commit.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ NAMES = (
     "consumers",
     "deliveries",
     "baseline",
+    "distance",
     "tasks",
     "celery_calls",
     "sagas",
@@ -112,7 +113,7 @@ def summary(result: dict[str, Any]) -> str:
 
 def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__.partition(":")[2].strip())
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"which; without a name all: {' '.join(NAMES)}")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"which; without a name all but baseline: {' '.join(NAMES)}")
     parser.add_argument("--quick", action="store_true", help="small and inexact; nothing is written to bench/results")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write all reports, as one array, to FILE")
     parser.add_argument("--rounds", type=int, metavar="N", help="rounds of each bench (default: what it needs)")
@@ -130,8 +131,8 @@ def main(arguments: list[str] | None = None) -> int:
         parser.error("--only goes with the one name peers, or brokers")
     if options.against and options.names not in [[name] for name in _COMPARING]:
         parser.error("--against goes with the one name worker, brokers, baseline, deliveries or celery_calls")
-    names = [] if options.page else options.names or NAMES
-    kept = not (options.quick or only or options.against)
+    names = [] if options.page else options.names or [name for name in NAMES if name != "baseline"]
+    kept = not (options.quick or only or options.against or names == ["baseline"])
     results: dict[str, dict[str, Any] | None] = {}
     for name in names:
         if len(names) > 1:

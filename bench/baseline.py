@@ -10,13 +10,15 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from bench.deliveries import COMMIT, name_of
+from bench.deliveries import name_of
 from bench.figures import figure, goal, ratios, report
 from bench.replicas import Shape, fresh_site
 from bench.worker import code_of
 
 __all__ = ["measure"]
 
+COMMIT = "5a237235"
+"""The latest release, unless ``--against`` names another commit."""
 ROUNDS = 20
 FULL, QUICK = (10_000, 80), (300, 10)
 """Events of a round: in the backlog, and one at a time."""

@@ -10,7 +10,7 @@ import time
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
@@ -22,10 +22,9 @@ from bench.replicas.shape import RATE, TRAFFICS
 from bench.replicas.usage import context_switches, cpu_s_by_pid, increase, ports_of
 from bench.worker import code_of
 
-__all__ = ["COMMIT", "measure", "name_of"]
+__all__ = ["measure", "name_of"]
 
-COMMIT = "17be8b3b"
-_RELEASES = {COMMIT: "0.3.0", "5a237235": "0.4.0"}
+_RELEASES = {"17be8b3b": "0.3.0", "5a237235": "0.4.0"}
 ROUNDS, REPLICAS, BUSY_LOOPS = 3, 3, 2
 WAIT_S = 0.05
 """Seconds for which each handler of a burst waits."""
@@ -56,16 +55,8 @@ class _Contender(NamedTuple):
 _OURS = {"plain": ("bothends", "transaction"), "effects": ("bothends", "call"), "kafka": ("kafka", "transaction")}
 _UNITS = {"worker_ms": "ms", "server_ms": "ms", "switches": "context switches", "threads": "threads"}
 _GOALS: dict[str, tuple[str, Literal["at least", "at most"], float]] = {
-    "plain_simultaneous_worker_ratio": ("a plain delivery's cost to the worker, if all consumers get one", "at most", 0.5),
-    "plain_spread_worker_ratio": ("a plain delivery's cost to the worker, if they are spread out", "at most", 0.55),
-    "effects_simultaneous_worker_ratio": ("a delivery with effects, if all consumers get one", "at most", 0.55),
-    "effects_spread_worker_ratio": ("a delivery with effects, if they are spread out", "at most", 0.65),
-    "plain_simultaneous_server_ratio": ("a plain delivery's cost to the server", "at most", 0.67),
-    "kafka_simultaneous_worker_ratio": ("a delivery's cost to a worker on Kafka", "at most", 0.85),
     "plain_simultaneous_switches": ("the context switches of a delivery", "at most", 30),
     "plain_busy_over_quiet": ("a delivery's cost beside busy loops", "at most", 1.5),
-    "plain_burst_ratio": ("the rate of a burst with plain handlers", "at least", 1.15),
-    "effects_burst_ratio": ("the rate of a burst with effects", "at least", 1.7),
     "pooled_server_s_per_min": ("the server's time for idle workers behind PgBouncer", "at most", 6.5),
 }
 
@@ -86,14 +77,13 @@ def name_of(commit: str) -> str:
 
 
 def measure(rounds: int | None = None, quick: bool = False, against: str | None = None) -> dict[str, Any]:
-    against = against or COMMIT
     rounds, sizes = rounds or (1 if quick else ROUNDS), QUICK if quick else FULL
     seen: dict[str, list[float]] = defaultdict(list)
-    with code_of(against) as older:
+    with code_of(against) if against else nullcontext() as older:
         for name in ("plain",) if quick else _OURS:
             broker, handler = _OURS[name]
             now = _Contender(broker, Shape(sizes.consumers, handler))
-            with _open_sites({name: now, f"{name}_before": now._replace(code=older)}) as sites:
+            with _open_sites({name: now} | ({f"{name}_before": now._replace(code=older)} if older else {})) as sites:
                 seen |= _compare(sites, rounds, sizes)
                 if name != "kafka":
                     seen |= _compare_bursts(sites, rounds, sizes)
@@ -101,7 +91,7 @@ def measure(rounds: int | None = None, quick: bool = False, against: str | None 
         with _open_sites({name: _Contender(name, Shape(sizes.consumers)) for name in others}) as sites:
             seen |= _compare(sites, rounds, sizes)
         seen["many_consumers_threads"].append(_count_threads_of_many_consumers(sizes))
-        for name, code in {"pooled": None, "pooled_before": older}.items():
+        for name, code in ({"pooled": None} | ({"pooled_before": older} if older else {})).items():
             seen[f"{name}_server_s_per_min"].append(_measure_idle_behind_pooler(code, sizes))
     figures = _build_figures(seen)
     return report(
@@ -118,7 +108,7 @@ def measure(rounds: int | None = None, quick: bool = False, against: str | None 
         "The producer, the relay, Kafka's server, and PostgreSQL's background processes. Latency.",
         setting={
             "rounds": rounds,
-            "against": name_of(against),
+            "against": against and name_of(against),
             "rate": RATE,
             "replicas": REPLICAS,
             "busy_loops": BUSY_LOOPS,

@@ -31,12 +31,14 @@ HEAD = """\
 
 {machine}
 
-The database, the brokers and the measured programs share that machine, so there is no network delay. All settings are
-durable: fsync, `synchronous_commit` and `acks=all`. Programs that are compared run alternately. Each figure is the median of
-several rounds, with the lowest and highest round in parentheses. p99 is the 99th percentile.
+The database, the brokers and the measured programs share that machine, so there is no network delay unless a section
+adds one. All settings are durable: fsync, `synchronous_commit` and `acks=all`. Programs that are compared run
+alternately. Each figure is the median of several rounds, with the lowest and highest round in parentheses. p99 is the 99th
+percentile.
 
 `make bench` runs all benchmarks in one to two hours, and writes this page. `bench/results/` has each benchmark's full method
-and more figures.
+and more figures. To compare the current code with another commit, run `make bench-deliveries` or `make bench-baseline` (a
+backlog of one consumer) with `ARGS="--against COMMIT"`.
 """
 
 PEERS = """\
@@ -122,9 +124,9 @@ The table shows the cost of one delivery, over {rounds} rounds, without producer
 applies when all consumers receive their messages simultaneously, and the second when the messages are spread out over time.
 The database's time covers only the worker's connections.
 
-The task queues have no inbox. The hand-written loop has an inbox and makes the same round trips as bothends, but does not
+The task queues have no inbox. The hand-written loop has an inbox and records each start as bothends does, but does not
 support retries, timeouts or a second worker. The rows were measured minutes apart, and a shared machine's speed can change by
-a factor of two in that time. Only the ratios in the next section come from alternating runs.
+a factor of two in that time.
 
 | | Worker CPU, ms | Database CPU, ms | Statements | Context switches | Threads |
 |---|---|---|---|---|---|
@@ -153,42 +155,40 @@ The worker spends most of its time in the Python code around the handler: writin
 has started, and guarding the transaction. Up to eight messages run at once, each on a thread of its consumer, and these threads
 compete for the GIL at each call to the database driver.
 
-## Against version {against}
+In a burst of {burst} messages per consumer, with handlers that wait {wait_ms} ms, the worker handles
+{plain_burst_per_s:spread} messages per second, or {effects_burst_per_s:spread} with `effects=True`. Behind PgBouncer, which
+does not forward notifications, idle workers have to poll. {replicas} such workers cost the database {pooled_server_s_per_min} s
+of CPU time per minute.
+""",
+    "distance": """\
+## Across a network
 
-The current code and version {against} run alternately. Each ratio is the median of the rounds' ratios, because single rounds
-vary widely on a shared machine. To compare with another commit, run `make bench-deliveries` or `make bench-baseline` (a
-backlog of one consumer) with `ARGS="--against COMMIT --rounds 10"`.
+A proxy adds a round trip of 1 ms or 10 ms to all connections between the worker and PostgreSQL. Each message adds 1 to one of
+1,000 rows with a single UPDATE. bothends runs with its defaults, which give the handler {connections} connections, and uses
+PostgreSQL as the broker. The task queues' handlers get as many connections. Every product has further connections for its own
+work. The programs take turns in {rounds} rounds.
 
-| CPU time per delivery, relative to {against} | Worker, simultaneous | Worker, spread out | Database, simultaneous |
-|---|---|---|---|
+| | Round trip, ms | Backlog, events/s | Round trips per event of a backlog | A single event, ms | Its sequential round trips |
+|---|---|---|---|---|---|
 """
     + "".join(
-        f"| {name} | {{{row}_simultaneous_worker_ratio:spread}} | {{{row}_spread_worker_ratio:spread}} | "
-        f"{{{row}_simultaneous_server_ratio:spread}} |\n"
-        for row, name in {"plain": "plain handler", "effects": "`effects=True`", "kafka": "on Kafka"}.items()
+        f"| {name} | {ms} | "
+        + "{X_per_s:spread} | {X_backlog_trips} | {X_single_ms:spread} | {X_single_trips} |\n".replace("X", f"at_{ms}_{row}")
+        for ms in (1, 10)
+        for row, name in {"bothends": "bothends", **_PEERS}.items()
     )
     + """
-| | Current code | {against} | Ratio |
-|---|---|---|---|
-| messages/s in a burst of {burst} messages per consumer, with plain handlers that wait {wait_ms} ms | \
-{plain_burst_per_s:spread} | {plain_before_burst_per_s:spread} | {plain_burst_ratio:spread} |
-| the same with `effects=True` | {effects_burst_per_s:spread} | {effects_before_burst_per_s:spread} | \
-{effects_burst_ratio:spread} |
-| database CPU seconds per minute for {replicas} idle workers, which poll because PgBouncer does not forward \
-notifications | {pooled_server_s_per_min} | {pooled_before_server_s_per_min} | \
-{pooled_server_s_per_min/pooled_before_server_s_per_min} |
-""",
-    "baseline": """\
-### A backlog of one consumer
+A single event is timed from just before it is added until its effect is visible. Its count includes the round trips that
+have ended by then, so it excludes the commit's own. For bothends, the relay publishes the event, the worker fetches it, and the
+worker's transaction takes three round trips: BEGIN with the inbox row, the handler's statement, and COMMIT. pgqueuer fetches
+the job, and its handler's statement commits by itself.
 
-One consumer with default settings inserts a row for each event, in {rounds} rounds. PostgreSQL is the broker, and the relay
-streams the write-ahead log.
+In a backlog, each statement of a handler takes one round trip, so the number of connections limits the rate. To go beyond that
+limit, raise `concurrency`, or use `pipeline=True` or a batch handler.
 
-| | Current code | {against} | Compared per round |
-|---|---|---|---|
-| worker CPU per event in a backlog, µs | {now_cpu_us:spread} | {before_cpu_us:spread} | {cpu_ratio:spread} times |
-| median time from COMMIT to the handler, at {rate_per_s} events/s, ms | {now_p50_ms:spread} | {before_p50_ms:spread} | \
-{later_ms:spread} later |
+At a round trip of {start_ms} ms, a worker with {consumers} consumers is ready after {restart_s} s and {restart_trips}
+sequential round trips. Its first start, which registers the consumers, takes {first_start_s} s and {first_start_trips} round
+trips. `bothends health` sends {health_statements} statements for this service.
 """,
     "sagas": """\
 ## Sagas, beside DBOS
@@ -236,7 +236,7 @@ Plain Celery does not wait for RabbitMQ to confirm a call. With bothends, calls 
 connections: after a new process's first call, the slowest of the next nine takes {redis_down_ms} ms on Redis, and
 {rabbitmq_down_ms} ms on RabbitMQ.
 
-The same run compares the current code with version {against}, and with a database that has {ended} ended calls in
+The same run includes a database that has {ended} ended calls in
 `celery_calls`. For the last column, the worker's two processes finish a backlog of {backlog} empty tasks that is already in
 Celery's broker.
 
@@ -248,7 +248,6 @@ Celery's broker.
         for broker, server in {"redis": "Redis", "rabbitmq": "RabbitMQ"}.items()
         for row, name in {
             "plain": "Celery",
-            "before": "bothends {against}",
             "bothends": "bothends",
             "full": "bothends with {ended} ended calls",
         }.items()

@@ -44,6 +44,20 @@ COMPARISONS = (
         "sqlalchemy_bothends_per_s",
         {"Celery": "sqlalchemy_celery_per_s", **_task_queues("sqlalchemy_{}_per_s")},
     ),
+    *(
+        Comparison(
+            f"{what}, at a round trip of {ms} ms",
+            "across-a-network",
+            "distance",
+            f"at_{ms}_bothends_{figure}",
+            _task_queues(f"at_{ms}_{{}}_{figure}"),
+        )
+        for what, figure in {
+            "Rate at which a worker handles a backlog": "per_s",
+            "Time that a single event takes": "single_ms",
+        }.items()
+        for ms in (1, 10)
+    ),
     Comparison(
         "Processor time for a message that arrives alone",
         "one-message-at-a-time",

@@ -32,7 +32,6 @@ HERE = Path(__file__).parent
 ROUNDS, CALLS, CALLS_QUICK = 5, 100, 5
 BACKLOG, BACKLOG_QUICK = 1_500, 20
 ENDED, ENDED_QUICK = 1_000_000, 1_000
-COMMIT = "5a237235"
 PAUSE_S = 0.02
 BROKERS = {"redis": "redis", "rabbitmq": "amqp"}
 _RELAYS = {"plain": None, "bothends": "django bothends relay", "django_celery_outbox": "django celery_outbox_relay"}
@@ -45,8 +44,8 @@ _ENDED_CALLS = """
         now(), now() + interval '1 day', now(), 'succeeded', 'celery@bench', 1, 1
     from generate_series(1, %s) g"""
 _COMPARED = {"delay_ms": "delay()", "begin_ms": "time until the task begins", "per_s": "a worker's rate"}
-_LIMITS = {"before": (1.1, 2, 0.8), "full": (1.1, 1.1, 0.9)}
-"""The goals for the ratios of ``_COMPARED``: today's code to the earlier release, and the full table to the empty one."""
+_LIMITS = (1.1, 1.1, 0.9)
+"""The goals for the ratios of ``_COMPARED``, of the full table to the empty one."""
 
 
 class Site:
@@ -134,22 +133,24 @@ class Site:
 
 
 def measure(rounds: int | None, quick: bool, against: str | None = None) -> dict[str, Any]:
-    against, rounds = against or COMMIT, rounds or (1 if quick else ROUNDS)
+    rounds = rounds or (1 if quick else ROUNDS)
     calls, backlog, ended = (CALLS_QUICK, BACKLOG_QUICK, ENDED_QUICK) if quick else (CALLS, BACKLOG, ENDED)
     seen: dict[str, list[float]] = {}
     goals = []
     for broker in list(BROKERS)[: 1 if quick else None]:
         with ExitStack() as stack:
-            url, older = places.service_url(BROKERS[broker]), stack.enter_context(code_of(against))
+            url = places.service_url(BROKERS[broker])
             sites = {name: Site(name, url, stack) for name in list(_RELAYS)[: 2 if quick else None]}
-            sites |= {"before": Site("bothends", url, stack, older), "full": Site("bothends", url, stack)}
+            if against:
+                sites["before"] = Site("bothends", url, stack, stack.enter_context(code_of(against)))
+            sites["full"] = Site("bothends", url, stack)
             sites["full"].add_ended_calls(ended)
             found = _take_turns(sites, rounds, calls, backlog)
             with _refusing(BROKERS[broker]) as url:
                 took_ms, _ = sites["bothends"].call(sites["bothends"].start_caller(BENCH_BROKER=url), 10, in_transaction=True)
                 found["down_ms"] = [max(took_ms[1:])]  # in its first call, Celery imports the broker's client
         seen |= {f"{broker}_{name}": values for name, values in (found | _comparisons(found)).items()}
-        goals += _goals(broker, name_of(against))
+        goals += _goals(broker)
     units = {"ms": "ms", "s": "tasks/s", "ratio": "times"}
     figures = {name: figure(values, units[name.rpartition("_")[2]], 2) for name, values in seen.items()}
     setting = {"rounds": rounds, "calls": calls, "backlog": backlog, "ended": ended}
@@ -158,7 +159,7 @@ def measure(rounds: int | None, quick: bool, against: str | None = None) -> dict
         """A Django process calls a task after each INSERT, with a pause between calls. A prefork worker notes when it begins.
         The worker then finishes a backlog of empty tasks.""",
         "A database or a broker on another host, and result backends.",
-        setting=setting | {"against": name_of(against), "celery": version("celery")},
+        setting=setting | {"against": against and name_of(against), "celery": version("celery")},
         figures=figures,
         goals=[goal(what, figures[name], sense, limit) for what, name, sense, limit in goals],
     )
@@ -190,12 +191,13 @@ def _comparisons(found: dict[str, list[float]]) -> dict[str, list[float]]:
         ours - plain for ours, plain in zip(found["bothends_begin_ms"], found["plain_begin_ms"], strict=True)
     ]
     for kind in _COMPARED:
-        compared[f"before_{kind}_ratio"] = ratios(found[f"bothends_{kind}"], found[f"before_{kind}"])
+        if f"before_{kind}" in found:
+            compared[f"before_{kind}_ratio"] = ratios(found[f"bothends_{kind}"], found[f"before_{kind}"])
         compared[f"full_{kind}_ratio"] = ratios(found[f"full_{kind}"], found[f"bothends_{kind}"])
     return compared
 
 
-def _goals(broker: str, release: str) -> list[tuple[str, str, Any, float]]:
+def _goals(broker: str) -> list[tuple[str, str, Any, float]]:
     """Returns the description, the figure, the sense and the limit of each goal."""
     goals = [
         (f"delay() in a transaction, on {broker}", f"{broker}_delay_ratio", "at most", 1.25),
@@ -203,10 +205,9 @@ def _goals(broker: str, release: str) -> list[tuple[str, str, Any, float]]:
         (f"time added until the task begins, on {broker}", f"{broker}_added_ms", "at most", 50),
         (f"the slowest delay() while {broker} is down", f"{broker}_down_ms", "at most", 200),
     ]
-    for site, words in {"before": f"against {release}", "full": "with a full table"}.items():
-        for (kind, what), limit in zip(_COMPARED.items(), _LIMITS[site], strict=True):
-            sense = "at least" if kind == "per_s" else "at most"
-            goals.append((f"{what} {words}, on {broker}", f"{broker}_{site}_{kind}_ratio", sense, limit))
+    for (kind, what), limit in zip(_COMPARED.items(), _LIMITS, strict=True):
+        sense = "at least" if kind == "per_s" else "at most"
+        goals.append((f"{what} with a full table, on {broker}", f"{broker}_full_{kind}_ratio", sense, limit))
     return goals
 
 

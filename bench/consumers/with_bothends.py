@@ -52,6 +52,7 @@ accounts.handle(Paid)(globals()[work.HANDLER.replace("-", "_")])
 if __name__ == "__main__":
     command = [sys.executable, "-m", "bothends", "run", "--app", "bench.consumers.with_bothends:service"]
     subprocess.Popen(command, env=os.environ | {"BOTHENDS_CREATE_TOPICS": "true"}, stdin=subprocess.DEVNULL)
-    for _ in sys.stdin:
-        with psycopg.connect(work.DATABASE) as connection:
-            service.outbox.add_many(connection, [Paid(key) for key in work.KEYS])
+    with psycopg.connect(work.PRODUCER_DATABASE) as connection:
+        for line in sys.stdin:
+            service.outbox.add_many(connection, [Paid(key) for key in work.keys_for(line)])
+            connection.commit()

@@ -13,18 +13,18 @@ from bench.consumers import work
 
 
 async def main() -> None:
-    queries, producer = [Queries(AsyncpgDriver(await asyncpg.connect(work.DATABASE))) for _ in range(2)]
-    await queries.install()
+    queries, producer = [Queries(AsyncpgDriver(await asyncpg.connect(url))) for url in (work.DATABASE, work.PRODUCER_DATABASE)]
+    await producer.install()
     manager, run = QueueManager(queries), await work.coroutine_for_peer()
 
     @manager.entrypoint("pay")
     async def pay(job: Any) -> None:
         await run(int(job.payload))
 
-    batch, count = 500 if work.HANDLER == "driver" else 100, len(work.KEYS)
+    batch = 500 if work.HANDLER == "driver" else 100
     await asyncio.gather(
         manager.run(batch_size=batch, max_concurrent_tasks=4 * batch),
-        work.feed(lambda: producer.enqueue(["pay"] * count, [b"%d" % key for key in work.KEYS], [0] * count)),
+        work.feed(lambda keys: producer.enqueue(["pay"] * len(keys), [b"%d" % key for key in keys], [0] * len(keys))),
     )
 
 

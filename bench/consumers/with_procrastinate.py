@@ -1,4 +1,4 @@
-"""procrastinate: uvloop, eight jobs at once, finished jobs deleted."""
+"""procrastinate: uvloop, one job for each connection, finished jobs deleted."""
 
 from __future__ import annotations
 
@@ -12,17 +12,19 @@ from bench.consumers import work
 
 async def main() -> None:
     app = procrastinate.App(connector=procrastinate.PsycopgConnector(conninfo=work.DATABASE, max_size=work.CONNECTIONS))
+    producer = procrastinate.App(connector=procrastinate.PsycopgConnector(conninfo=work.PRODUCER_DATABASE, min_size=1))
     run = await work.coroutine_for_peer()
 
     @app.task(name="pay")
     async def pay(key: int) -> None:
         await run(key)
 
-    async with app.open_async():
-        await app.schema_manager.apply_schema_async()
+    async with app.open_async(), producer.open_async():
+        await producer.schema_manager.apply_schema_async()
+        deferrer = producer.configure_task("pay")
         await asyncio.gather(
             app.run_worker_async(concurrency=work.CONNECTIONS, delete_jobs="always"),
-            work.feed(lambda: pay.batch_defer_async(*({"key": key} for key in work.KEYS))),
+            work.feed(lambda keys: deferrer.batch_defer_async(*({"key": key} for key in keys))),
         )
 
 

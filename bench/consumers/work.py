@@ -1,7 +1,7 @@
 """Work: what each contender does for a message, in each of the ways that people write it. It adds 1 to one of 1,000 rows.
 
 The environment names database, handler and backlog, since the contenders are processes with command lines of their own.
-Each line of a contender's input asks for one backlog.
+Each line of a contender's input asks for one backlog, or for as many messages as it says.
 """
 
 from __future__ import annotations
@@ -18,9 +18,11 @@ ROWS = 1000
 UPDATE = "update account set balance = balance + 1 where id = %s"
 WAIT_S = 0.02
 DATABASE, HANDLER = os.environ["BENCH_DATABASE"], os.environ["BENCH_HANDLER"]
+PRODUCER_DATABASE = os.environ["BENCH_PRODUCER_DATABASE"]
+"""The same database, without the delay that the worker may have."""
 KEYS = [number % ROWS for number in range(int(os.environ["BENCH_MESSAGES"]))]
 """The row of each message of a backlog."""
-CONNECTIONS = 8
+CONNECTIONS = int(os.environ["BENCH_CONNECTIONS"])
 """Of a peer that runs several messages at once."""
 
 if HANDLER.startswith("sqlalchemy"):
@@ -95,9 +97,13 @@ def in_own_transaction(key: int) -> None:
             with_sqlalchemy(session, key)
 
 
-async def feed(add_backlog: Callable[[], Awaitable[object]]) -> None:
-    while await asyncio.to_thread(sys.stdin.readline):
-        await add_backlog()
+def keys_for(line: str) -> list[int]:
+    return KEYS[: int(line)] if line.strip() else KEYS
+
+
+async def feed(add: Callable[[list[int]], Awaitable[object]]) -> None:
+    while line := await asyncio.to_thread(sys.stdin.readline):
+        await add(keys_for(line))
 
 
 async def coroutine_for_peer() -> Callable[[int], Awaitable[object]]:

@@ -147,8 +147,8 @@ class Site:
             **{f"BOTHENDS_{name.upper()}": str(value) for name, value in ours.items()},
         }
 
-    def call(self, module: str, *words: object) -> str:
-        command, environment = [sys.executable, "-m", module, *map(str, words)], self._environment(self._url, {})
+    def call(self, module: str, *words: object, **settings: object) -> str:
+        command, environment = [sys.executable, "-m", module, *map(str, words)], self._environment(self._url, settings)
         done = subprocess.run(command, cwd=self.folder, env=environment, capture_output=True, text=True, timeout=WAIT_S)
         if done.returncode:
             raise RuntimeError(f"{' '.join(command[2:])} failed: {done.stderr[-2000:]}")

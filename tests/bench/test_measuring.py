@@ -79,16 +79,19 @@ FIGURES = {
     "deliveries": {
         *(
             f"{name}_{traffic}_{what}"
-            for name in ("plain", "plain_before", "loop")
+            for name in ("plain", "loop")
             for traffic in ("simultaneous", "spread")
             for what in ("worker_ms", "server_ms", "switches", "threads")
         ),
         *(f"{name}_{traffic}_statements" for name in ("plain", "loop") for traffic in ("simultaneous", "spread")),
-        *(f"plain_{traffic}_{what}_ratio" for traffic in ("simultaneous", "spread") for what in ("worker", "server")),
-        *("plain_burst_per_s", "plain_before_burst_per_s", "plain_burst_ratio", "many_consumers_threads"),
+        *("plain_burst_per_s", "many_consumers_threads"),
         *("plain_busy_worker_ms", "plain_busy_over_quiet"),
         "pooled_server_s_per_min",
-        "pooled_before_server_s_per_min",
+    },
+    "distance": {
+        *(f"at_10_bothends_{what}" for what in ("per_s", "backlog_trips", "single_ms", "single_trips")),
+        *(f"{start}_{what}" for start in ("first_start", "restart") for what in ("s", "trips")),
+        "health_statements",
     },
     "sagas": {"bothends_per_s", "bothends_alone_ms"},
     "urgent": {"wait_s", "longest_s"},
@@ -197,7 +200,7 @@ GOALS = {
     "worker": [4, 8, 8, 2.5, 2.2],
     "enqueue": [1.1, 1.1, 1.08, 1.05],
     "tasks": [],
-    "celery_calls": [1.25, 1.25, 50, 200, 1.1, 2, 0.8, 1.1, 1.1, 0.9],
+    "celery_calls": [1.25, 1.25, 50, 200, 1.1, 1.1, 0.9],
     "sagas": [],
     "urgent": [2],
     "limits": [1, 9, 3, 2, 60, 60],
@@ -219,7 +222,8 @@ GOALS = {
     "footprint": [6, 600, 16] * 2,
     "waiting": [1000, 16, 30],
     "rolling": [0] * 3,
-    "deliveries": [0.5, 0.55, 0.67, 30, 1.5, 1.15, 6.5],
+    "deliveries": [30, 1.5, 6.5],
+    "distance": [300, 300, 150],
     "baseline": [1.1, 1.1, 1.0],
 }
 SMALLER: dict[str, dict[str, Any]] = {
@@ -231,7 +235,7 @@ SMALLER: dict[str, dict[str, Any]] = {
     "sagas": {},
     "urgent": {"BACKLOG_QUICK": 100},
     "limits": {},
-    "celery_calls": {"COMMIT": "HEAD"},
+    "celery_calls": {},
     "failing_key": {"EVENTS_QUICK": 60, "KEYS": 20, "PACE": 50},
     "backlog": {"WAITING_QUICK": 3_000, "SMALL": 300},
     "growth": {"SIZES_QUICK": (0, 200), "HANDLED_QUICK": 20, "ADDED_QUICK": 5, "SMALL": 300},
@@ -248,7 +252,8 @@ SMALLER: dict[str, dict[str, Any]] = {
     "waiting": {},
     "rolling": {},
     "baseline": {"COMMIT": "HEAD"},
-    "deliveries": {"COMMIT": "HEAD"},
+    "deliveries": {},
+    "distance": {},
     "dashboard": {"INBOX_QUICK": 1_000},
     "health": {"FEW": 10, "MANY_QUICK": 100},
     "embedded": {"EVENTS_QUICK": 120, "ALONE_QUICK": 20},
@@ -260,8 +265,8 @@ SMALLER: dict[str, dict[str, Any]] = {
 @pytest.mark.parametrize("handler", consumers.MESSAGES)
 def test_each_handler_of_consumers_gets_a_rate_without_the_peers(handler: str) -> None:
     for name in consumers.MESSAGES[handler].keys() & {"bare_loop", "bothends"}:
-        with consumers.contender(handler, name, consumers.MESSAGES[handler][name]) as turn:
-            assert turn() > 0
+        with consumers.contender(handler, name, consumers.MESSAGES[handler][name]) as contender:
+            assert contender.handle_backlog() > 0
 
 
 @pytest.mark.needs("postgresql", "kafka", "amqp", "redis", "mqtt", "sqs", "pubsub", "servicebus", "pgbouncer")
@@ -284,7 +289,7 @@ def test_the_smallest_run_yields_what_is_documented(name: str, monkeypatch: pyte
         assert set(found["figures"]) == FIGURES[name]
     elif name == "growth":
         assert {f"{what}_{size}_us" for what in ("add", "relay", "handle") for size in (0, 200)} <= set(found["figures"])
-    if name in ("footprint", "waiting", "rolling", "tasks", "sagas", "deliveries"):  # without the peers' rows
+    if name in ("footprint", "waiting", "rolling", "tasks", "sagas", "deliveries", "distance"):  # without the peers' rows
         assert "\n| bothends | " in page._filled(SECTIONS[name], found)
     elif name in SECTIONS and name not in (
         "worker",

@@ -247,7 +247,8 @@ class Settings:
         "The target duration of a transaction in which a worker handles several messages. The worker measures how long your "
         "handlers take, and puts as many messages into one transaction as fit into this time, up to the consumer's "
         "`batch_max`. A message that takes longer gets its own transaction. A lower value holds locks for less time, and a "
-        "higher value needs fewer commits. On PostgreSQL, sagas use at least 0.2 seconds.",
+        "higher value needs fewer commits. On PostgreSQL, sagas use at least 0.2 seconds. If a round trip to the database "
+        "takes more than a twentieth of this time, the worker extends the target by up to 80 %.",
         low=0.001,
         high=60,
     )
