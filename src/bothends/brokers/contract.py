@@ -7,7 +7,7 @@ One thread at a time calls the methods of an object. Every wait has a limit. An 
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, runtime_checkable
@@ -354,6 +354,15 @@ class SupportsPerTopicBalancing(Protocol):
     def subscribe_by_topic(self, group: str, topics: Sequence[str], usual: str, **options: Any) -> Subscription:
         """Subscribes like ``Broker.subscribe``, but spreads each topic's partitions evenly over the group's members. ``usual``
         is the topic that has the most records."""
+        ...
+
+
+@runtime_checkable
+class ReportsManyLags(Protocol):
+    """A broker that can read the lag of many consumer groups with fewer requests than one group after the other."""
+
+    def lags(self, topics_by_group: Mapping[str, Sequence[str]]) -> dict[str, list[Lag]]:
+        """Returns the result of ``Broker.lag`` for each group. Raises if that would raise for any of them."""
         ...
 
 

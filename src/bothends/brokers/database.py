@@ -38,6 +38,7 @@ from bothends.stores.log_tables import (
 )
 from bothends.stores.receipts import BrokerPublishReceipt, Fate
 from bothends.stores.rows import pack_headers, unpack_headers
+from bothends.stores.together import read_together
 from bothends.telemetry import logs
 
 _log = logs.get("brokers")
@@ -398,8 +399,8 @@ def _contiguous_rows(
 
 
 class DatabaseBroker(RecordsBroker):
-    """A broker that keeps its topics in PostgreSQL. Implements ``Broker``, ``ExpiresRecordsOnRequest`` and
-    ``BrokerWithFailoverCheck``. The module's docstring describes the URL.
+    """A broker that keeps its topics in PostgreSQL. Implements ``Broker``, ``ExpiresRecordsOnRequest``, ``ReportsManyLags``
+    and ``BrokerWithFailoverCheck``. The module's docstring describes the URL.
 
     All users of one broker object, and of the copies that ``grouped`` returns, share its listener, its read connections and its
     poller.
@@ -441,14 +442,37 @@ class DatabaseBroker(RecordsBroker):
             return cast(DatabaseRecordLog, self._records).fate(receipt)
 
     def lag(self, group: str, topics: Sequence[str]) -> list[Lag]:
+        return self.lags({group: topics})[group]
+
+    def lags(self, topics_by_group: Mapping[str, Sequence[str]]) -> dict[str, list[Lag]]:
+        names = dict.fromkeys(topic for topics in topics_by_group.values() for topic in topics)
         with self._using:
-            lags = super().lag(group, topics)
-            may_have_gaps = {lag.topic for lag in lags if lag.high - lag.low >= LEAP_MIN}
-            leaps = [(topic, *leap) for topic in may_have_gaps for leap in cast(DatabaseRecordLog, self._records).leaps(topic)]
-        # A failover may have added a gap between the two queries. Such a gap lies beyond ``high``, so it is left out.
-        return [
-            lag._replace(gaps=tuple(leap[2:] for leap in leaps if leap[:2] == lag[:2] and leap[3] < lag.high)) for lag in lags
-        ]
+            records = cast(DatabaseRecordLog, self._records)
+            logs = {name: metadata.id for name in names if (metadata := records.topic(name))}
+            # Read the positions before the ends, or a position could lie beyond the end of its partition.
+            positions = self._read_positions(list(topics_by_group)) if names else {}
+            ends = {name: records.ends(name) for name in names}
+            leaps = {name: records.leaps(name) for name in names if any(high - low >= LEAP_MIN for low, high in ends[name])}
+
+        def lag_of(group: str, topic: str, number: int, low: int, high: int) -> Lag:
+            # A failover may have added a gap between the two queries. Such a gap lies beyond ``high``, so it is left out.
+            gaps = tuple(leap[1:] for leap in leaps.get(topic, ()) if leap[0] == number and leap[2] < high)
+            return Lag(topic, number, positions.get((group, logs.get(topic), number), -1), low, high, gaps=gaps)
+
+        return {
+            group: [
+                lag_of(group, topic, number, *end) for topic in dict.fromkeys(topics) for number, end in enumerate(ends[topic])
+            ]
+            for group, topics in topics_by_group.items()
+        }
+
+    def _read_positions(self, groups: Sequence[str]) -> dict[tuple[str, str | None, int], int]:
+        """Returns the stored positions of these groups, by group, topic id and partition."""
+        if self._store is None:
+            return {}
+        members = self._members()
+        stored = members.connection.run(read_together(self._store.admin, list(map(members.rows.positions, groups))))
+        return {(group, row.log, row.number): row.position for group, rows in zip(groups, stored, strict=True) for row in rows}
 
     def expire(self, keep_going: Callable[[], bool]) -> None:
         with closing(self.open_records()) as records:

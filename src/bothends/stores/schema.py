@@ -168,7 +168,16 @@ def status(store: Store, *, connection: Connection | None = None) -> SchemaStatu
 def need(store: Store, *, connection: Connection | None = None) -> None:
     """Raises ConfigError unless this package can run on the tables. Newer ones are allowed unless they say otherwise, since a
     rolling upgrade migrates first."""
-    if problem := shape(store, connection=connection).problem():
+    _refuse_misfit(store, shape(store, connection=connection))
+
+
+def needing(store: Store) -> Steps[None]:
+    """Like ``need``, as a step function."""
+    _refuse_misfit(store, (yield from shape_of(store.admin, len(migrations(store.dialect.name)))))
+
+
+def _refuse_misfit(store: Store, tables: DetectedSchemaState) -> None:
+    if problem := tables.problem():
         raise ConfigError(f"{mask_and_locate(store.url)} {problem}")
 
 

@@ -24,6 +24,13 @@ class Sql(NamedTuple):
     rows: bool = True
 
 
+class CombinedQuery(Sql):
+    """A statement that consists of many cheap queries. PostgreSQL adds up their costs, so it must be kept from compiling the
+    statement (JIT), which can take seconds."""
+
+    __slots__ = ()
+
+
 class SqlResult(NamedTuple):
     rows: list[tuple[Any, ...]]
     count: int  # type: ignore[assignment]  # tuple's method of that name is not needed here

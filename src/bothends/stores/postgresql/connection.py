@@ -36,7 +36,7 @@ from bothends.stores.postgresql.pooler import (
     has_fake_backend_pid,
 )
 from bothends.stores.postgresql.tcp import apply_tcp_defaults, watch_silent_server, watching_client
-from bothends.stores.steps import Calls, Sql, SqlResult, Steps, drive, drive_async, numbered
+from bothends.stores.steps import Calls, CombinedQuery, Sql, SqlResult, Steps, drive, drive_async, numbered
 
 try:
     import psycopg
@@ -59,6 +59,7 @@ _NO_DATABASE = re.compile(r'database "(.+?)" does not exist')
 # for another transaction would not see what that one committed.
 BEGIN, COMMIT = Sql("begin isolation level read committed"), Sql("commit")
 _READ_ONLY = Sql("set transaction read only")
+_NO_JIT = Sql("select set_config('jit', 'off', true)")
 _REST_S = 1.0
 """Seconds for which a rollback waits for a statement that another task still runs."""
 _IN_TRANSACTION = (TransactionStatus.INTRANS, TransactionStatus.INERROR, TransactionStatus.ACTIVE)
@@ -314,8 +315,15 @@ class _PostgresqlConnectionBase:
         status = self.driver.pgconn.transaction_status
         is_inside = status == TransactionStatus.INTRANS
         before = pooler.time_limit() if is_inside else [*pooler.corrections, *pooler.time_limit()]
+        if isinstance(statement, CombinedQuery):
+            return self._send_with_settings([*before, _NO_JIT], statement, is_inside=is_inside)
         if not before or not (is_inside or status == TransactionStatus.IDLE):
             return None
+        return self._send_with_settings(before, statement, is_inside=is_inside)
+
+    def _send_with_settings(
+        self, before: Sequence[Sql | BoundSqlStatement], statement: Sql, *, is_inside: bool
+    ) -> Calls[SqlResult]:
         if is_inside:
             return self._send_and_pick_result([*before, statement], -1)
         # SET LOCAL lasts for one transaction only, so a statement outside a transaction gets one of its own.
@@ -366,12 +374,19 @@ class PostgresqlConnection(_PostgresqlConnectionBase):
         # RESET ALL also undoes the settings with which the connection was set up, so they are repeated right after it.
         if statement is RESET_ALL and (setup := self._setup()):
             return self._at_once([statement, *setup], 0)
+        if type(statement) is CombinedQuery:  # the statements of one round trip share a transaction, and so the setting
+            return self._at_once([_NO_JIT, statement])
         if self._round_trips.replaces_cursor(statement):
             return self._at_once([statement], text=statement.text)
         cursor = self._cursor
         cursor.execute(*numbered(fitted(statement, self._codec)))
         rows = cursor.fetchall() if cursor.rownumber is not None else []
         return restored(SqlResult(rows, cursor.rowcount, cursor.statusmessage or ""), self._codec)
+
+    def execute_all(self, statements: Sequence[Sql], /) -> list[SqlResult]:
+        with self.driver.lock:
+            results: list[SqlResult] = self.driver.wait(self._round_trips.send_all(statements))
+        return results
 
     def _at_once(self, statements: Sequence[Sql | BoundSqlStatement], place: int = -1, text: str | None = None) -> SqlResult:
         with self.driver.lock:
