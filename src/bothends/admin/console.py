@@ -32,6 +32,7 @@ from bothends.stores.connection import Connection
 from bothends.stores.consumers import StoredConsumer, by_name, recorded
 from bothends.stores.faults import fault_of
 from bothends.stores.steps import Steps, run
+from bothends.stores.together import read_together
 from bothends.stores.transactions import in_transaction
 
 _AGAIN_S = 0.1
@@ -115,6 +116,10 @@ class AdminDatabase:
         with self._naming_wrong_tables():
             result = run(limited(steps, self.connection, self.limit_s), self.connection)
         return self.redactor.shown(cast("T", _as_declared(result, self.renamed)))
+
+    def ask_all[T](self, functions: Sequence[Steps[T]]) -> list[T]:
+        """Like ``ask``, for one step function for each consumer. Their queries are combined."""
+        return self.ask(read_together(self.store.admin, functions)) if functions else []
 
     def ask_list[T](self, steps: Steps[list[T]]) -> list[T]:
         """Like ``ask``, for a step function that lists a consumer's rows. Returns an empty list if the consumer has never

@@ -14,6 +14,7 @@ from bothends.stores.operations.audit_log import last_pause
 from bothends.stores.operations.queries import SCAN_MAX
 from bothends.stores.outages import outage_rows
 from bothends.stores.steps import Steps
+from bothends.stores.together import read_together
 from bothends.stores.troubles import StoredHealthProblem, noted
 
 _RECENT_MAX = 1_000
@@ -29,10 +30,7 @@ def consumer_status(admin: AdminSteps, only: Collection[int] | None = None) -> S
     states = yield from consumer_counts.states(admin, only)
     lost = yield from audit_log.lost_topics(admin, _RECENT_MAX)
     reported = yield from noted(admin)
-    rows = []
-    for row in states:
-        rows.append((yield from _numbers_of(admin, row, lost, reported)))
-    return rows
+    return (yield from read_together(admin, [_numbers_of(admin, row, lost, reported) for row in states]))
 
 
 def _numbers_of(

@@ -13,6 +13,9 @@ from bothends.service import Consumer
 from bothends.stores.troubles import HealthProblem
 from bothends.telemetry.metrics import Series
 
+type ConsumersWithDeclarations = Sequence[tuple[ConsumerStatus, Consumer | None]]
+"""The status of each consumer, and its declaration unless it was removed from the code."""
+
 
 class StatusHooks:
     """Base class through which a feature adds to the status, health findings and gauges. By default the hooks add nothing. They
@@ -22,14 +25,12 @@ class StatusHooks:
         """Returns the fields that follow ``declared`` in a consumer's status. Raises as ``AdminDatabase.ask`` does."""
         return {}
 
-    def add_numbers(
-        self, consumer: ConsumerStatus, database: AdminDatabase, declared: Consumer | None, *, has_positions: bool
-    ) -> None:
-        """Adds the feature's figures to a consumer's status: may fill in ``verified`` and ``not_verified``, and remove entries
-        from ``topics_lost``. Raises as ``AdminDatabase.ask`` does."""
+    def add_numbers(self, consumers: ConsumersWithDeclarations, database: AdminDatabase, *, has_positions: bool) -> None:
+        """Adds the feature's figures to the statuses of a service's consumers: may fill in ``verified`` and ``not_verified``,
+        and remove entries from ``topics_lost``. Raises as ``AdminDatabase.ask`` does."""
 
     def add_service_numbers(self, console: AdminSession, database: AdminDatabase, consumers: Sequence[ConsumerStatus]) -> None:
-        """Like ``add_numbers``, for figures that are read once for all consumers of a service."""
+        """Like ``add_numbers``, for figures that need more than the consumers' declarations."""
 
     def add_troubles(
         self,
@@ -68,11 +69,9 @@ class CompositeStatusHooks(StatusHooks):
             fields |= feature.declared_fields(name, database, declared)
         return fields
 
-    def add_numbers(
-        self, consumer: ConsumerStatus, database: AdminDatabase, declared: Consumer | None, *, has_positions: bool
-    ) -> None:
+    def add_numbers(self, consumers: ConsumersWithDeclarations, database: AdminDatabase, *, has_positions: bool) -> None:
         for feature in self._features:
-            feature.add_numbers(consumer, database, declared, has_positions=has_positions)
+            feature.add_numbers(consumers, database, has_positions=has_positions)
 
     def add_service_numbers(self, console: AdminSession, database: AdminDatabase, consumers: Sequence[ConsumerStatus]) -> None:
         for feature in self._features:

@@ -4,6 +4,8 @@ wait in a priority topic (band) that no worker reads, for example after a rollba
 import math
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import cache
 
 from bothends.admin import queues, troubles, waits
 from bothends.admin.console import AdminDatabase
@@ -11,7 +13,7 @@ from bothends.admin.health import unreachable
 from bothends.admin.status_types import ConsumerStatus
 from bothends.base.codecs.requests import deadline_after_s
 from bothends.base.events import queue_of
-from bothends.brokers.contract import Broker, Lag, queues_for
+from bothends.brokers.contract import Broker, Lag, ReportsManyLags, queues_for
 from bothends.core import consequences
 from bothends.core.capacity import drain_s
 from bothends.core.display import amount, rounded
@@ -32,13 +34,39 @@ _ARRIVALS_S, _ARRIVALS_MIN = 15.0, 3
 and at least so many."""
 
 
+class BrokerReading:
+    """Asks a broker for the lag of a service's consumers and for the state of their topics, with as few requests as it can.
+    It serves one reading of the status."""
+
+    def __init__(self, broker: Broker, consumers: Sequence[ConsumerStatus]) -> None:
+        self.broker = broker
+        self.topic = cache(broker.topic)
+        self._lags: dict[str, list[Lag]] = {}
+        wanted = {consumer["group"]: consumer["topics"] for consumer in consumers if consumer["topics"]}
+        if len(wanted) > 1 and isinstance(broker, ReportsManyLags):
+            with suppress(BothendsError):  # ``lag`` then finds the consumers that the error concerns
+                self._lags = broker.lags(wanted)
+
+    def lag(self, consumer: ConsumerStatus) -> list[Lag]:
+        group = consumer["group"]
+        return self._lags.pop(group) if group in self._lags else self.broker.lag(group, consumer["topics"])
+
+
 def add_from_broker(
-    consumer: ConsumerStatus, declared: Consumer | None, database: AdminDatabase, broker: Broker, unknown: list[HealthProblem]
+    consumer: ConsumerStatus,
+    declared: Consumer | None,
+    database: AdminDatabase,
+    reading: BrokerReading,
+    unknown: list[HealthProblem],
 ) -> None:
     """Adds the lag, and the figures derived from it, to the status of a consumer with topics. Adds a finding to ``unknown`` for
     whatever the broker cannot report."""
-    add = _add_lag if broker.features.positions else _add_backlog
-    add(consumer, broker, unknown, STALLED_S + (declared.timeout_s if declared is not None else 0))
+    broker = reading.broker
+    patience_s = STALLED_S + (declared.timeout_s if declared is not None else 0)
+    if broker.features.positions:
+        _add_lag(consumer, reading, unknown, patience_s)
+    else:
+        _add_backlog(consumer, broker, unknown, patience_s)
     if (
         consumer["worker_alive"]
         and consumer["lag"] != 0
@@ -86,12 +114,14 @@ def _add_bands(
         unknown.append(unreachable(consumer["consumer"], f"the backlog of the consumer's priority topics is unknown: {error}"))
 
 
-def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthProblem], patience_s: float) -> None:
-    name = consumer["consumer"]
+def _add_lag(consumer: ConsumerStatus, reading: BrokerReading, unknown: list[HealthProblem], patience_s: float) -> None:
+    name, broker = consumer["consumer"], reading.broker
     started = consumer["worker_seen_age_s"] is not None
     try:
-        partitions = broker.lag(consumer["group"], consumer["topics"])
-        descriptions = [_describe_missing_partitions(broker, topic, partitions, needed=started) for topic in consumer["topics"]]
+        partitions = reading.lag(consumer)
+        descriptions = [
+            _describe_missing_partitions(reading, topic, partitions, needed=started) for topic in consumer["topics"]
+        ]
         gaps = [gap for gap in descriptions if gap]
     except BothendsError as error:
         unknown.append(unreachable(name, f"the lag is unknown: {error}"))
@@ -200,13 +230,13 @@ def _add_stall(consumer: ConsumerStatus, patience_s: float, oldest_s: float, *, 
         consumer["stalled_starts"] = len(starts) if restarts else None
 
 
-def _describe_missing_partitions(broker: Broker, topic: str, partitions: Sequence[Lag], *, needed: bool) -> str | None:
+def _describe_missing_partitions(reading: BrokerReading, topic: str, partitions: Sequence[Lag], *, needed: bool) -> str | None:
     """Describes what is missing from the broker's lag report for a topic or queue, or returns None. A topic that is not
     ``needed`` yet may be absent: nothing waits in it, and the consumer's first start may create it."""
     answered = sum(partition.topic == topic for partition in partitions)
     if (queue := queue_of(topic)) is not None:
         return None if answered or not needed else f"queue {queue} is missing"
-    state = broker.topic(topic)
+    state = reading.topic(topic)
     if answered >= max(1, state.partitions) or (state.state == "missing" and not needed):
         return None
     why = {

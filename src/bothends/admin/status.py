@@ -113,8 +113,9 @@ class _AppStatusBuilder:
             self._outbox_databases.append(database)
             self._outboxes.append(outbox)
         broker = self._answering_broker(service) if any(consumer["topics"] for consumer in consumers) else None
+        reading = None if broker is None else lag.BrokerReading(broker, consumers)
         for consumer in consumers:
-            self._add_consumer(consumer, database, broker)
+            self._add_consumer(consumer, database, reading)
 
     def finish(self) -> AppStatus:
         console = self._console
@@ -203,7 +204,7 @@ class _AppStatusBuilder:
             self._unknown.append(unreachable(service.name, description))
         return None
 
-    def _add_consumer(self, consumer: ConsumerStatus, database: AdminDatabase, broker: Broker | None) -> None:
+    def _add_consumer(self, consumer: ConsumerStatus, database: AdminDatabase, reading: lag.BrokerReading | None) -> None:
         declared = self._console.declared(consumer["consumer"]) if consumer["declared"] else None
         if declared is not None:
             consumer["runbook"] = declared.runbook
@@ -212,8 +213,8 @@ class _AppStatusBuilder:
         if not consumer["topics"]:
             consumer |= {"lag": 0, "lag_shares": 0, "drain_s": 0.0}
             waits.add_at_broker(consumer, [], is_known=True)
-        elif broker is not None:
-            lag.add_from_broker(consumer, declared, database, broker, self._unknown)
+        elif reading is not None:
+            lag.add_from_broker(consumer, declared, database, reading, self._unknown)
         self._consumers.append(consumer)
         self._consumer_databases[consumer["consumer"]] = database
 
@@ -238,15 +239,12 @@ def _consumers_of(console: AdminSession, service: Service, database: AdminDataba
     by_group = {row.group: declared for row, declared in owned}
     started = database.ask(consumer_status(admin, [row.id for row, _ in owned]))
     entries = [(numbers, by_group.get(numbers["group"])) for numbers in started]
-    entries += [
-        (database.ask(_unstarted(admin, console.app.full_name(unstarted), unstarted)), unstarted)
-        for unstarted in console.app.declared(service.name)
-        if unstarted not in by_group.values()
-    ]
-    consumers = []
-    for row, declared in entries:
-        consumers.append(consumer := _with_declaration(row, declared, database, hooks))
-        hooks.add_numbers(consumer, database, declared, has_positions=console.has_positions(service))
+    unstarted = [declared for declared in console.app.declared(service.name) if declared not in by_group.values()]
+    readings = [_unstarted(admin, console.app.full_name(declared), declared) for declared in unstarted]
+    entries += zip(database.ask_all(readings), unstarted, strict=True)
+    with_declarations = [(_with_declaration(row, declared, database, hooks), declared) for row, declared in entries]
+    hooks.add_numbers(with_declarations, database, has_positions=console.has_positions(service))
+    consumers = [consumer for consumer, _ in with_declarations]
     running.add_to_status(console, database, dict(owned), consumers)
     hooks.add_service_numbers(console, database, consumers)
     return consumers

@@ -4,11 +4,10 @@ from collections.abc import Sequence
 
 from bothends.admin import troubles
 from bothends.admin.console import AdminDatabase, AdminSession
-from bothends.admin.hooks import StatusHooks
+from bothends.admin.hooks import ConsumersWithDeclarations, StatusHooks
 from bothends.admin.status_types import ConsumerStatus, LostTopic
 from bothends.errors import BothendsError
 from bothends.features.lost_events import missing_events
-from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
 from bothends.stores.lost_events import kept_events
 from bothends.stores.troubles import HealthProblem
@@ -16,21 +15,21 @@ from bothends.telemetry.metrics import Series
 
 
 class VerificationStatusHooks(StatusHooks):
-    def add_numbers(
-        self, consumer: ConsumerStatus, database: AdminDatabase, declared: Consumer | None, *, has_positions: bool
-    ) -> None:
-        """Fills in ``verified`` and ``not_verified`` of a consumer's status. Stops reporting a recreated topic once none of its
-        events is missing."""
-        if not consumer["topics"]:
-            return
-        if consumer["worker_seen_age_s"] is None:
-            consumer["not_verified"] = ["all events: it has never run"]
-            return
+    def add_numbers(self, consumers: ConsumersWithDeclarations, database: AdminDatabase, *, has_positions: bool) -> None:
+        """Fills in ``verified`` and ``not_verified`` of each consumer's status. Stops reporting a recreated topic once none of
+        its events is missing."""
         admin = database.store.admin
-        coverage = database.ask(missing_events.verification(admin, consumer["consumer"], consumer["topics"], declared))
-        consumer["verified"] = [{**comparison, "overdue": not has_positions} for comparison in coverage["verified"]]
-        consumer["not_verified"] = coverage["not_verified"]
-        consumer["topics_lost"] = [lost for lost in consumer["topics_lost"] if not _is_repaired(consumer, lost)]
+        started, readings = [], []
+        for consumer, declared in consumers:
+            if consumer["topics"] and consumer["worker_seen_age_s"] is None:
+                consumer["not_verified"] = ["all events: it has never run"]
+            elif consumer["topics"]:
+                started.append(consumer)
+                readings.append(missing_events.verification(admin, consumer["consumer"], consumer["topics"], declared))
+        for consumer, coverage in zip(started, database.ask_all(readings), strict=True):
+            consumer["verified"] = [{**comparison, "overdue": not has_positions} for comparison in coverage["verified"]]
+            consumer["not_verified"] = coverage["not_verified"]
+            consumer["topics_lost"] = [lost for lost in consumer["topics_lost"] if not _is_repaired(consumer, lost)]
 
     def add_troubles(
         self,

@@ -1,7 +1,7 @@
 """Adds a saga's open and stuck instances to the status, with the findings and gauges that follow."""
 
 from bothends.admin.console import AdminDatabase
-from bothends.admin.hooks import StatusHooks
+from bothends.admin.hooks import ConsumersWithDeclarations, StatusHooks
 from bothends.admin.status_types import ConsumerStatus
 from bothends.core.command_texts import argument
 from bothends.core.display import amount
@@ -42,9 +42,11 @@ _TROUBLES = {
 
 
 class SagaStatusHooks(StatusHooks):
-    def add_numbers(
-        self, consumer: ConsumerStatus, database: AdminDatabase, declared: Consumer | None, *, has_positions: bool
-    ) -> None:
+    def add_numbers(self, consumers: ConsumersWithDeclarations, database: AdminDatabase, *, has_positions: bool) -> None:
+        for consumer, declared in consumers:
+            self._add_counts(consumer, database, declared)
+
+    def _add_counts(self, consumer: ConsumerStatus, database: AdminDatabase, declared: Consumer | None) -> None:
         """Adds a saga's counts of open and stuck instances to its consumer's status. A consumer that was removed from the code
         is checked too, since it may have been a saga."""
         if declared is not None and declared.saga is None:
