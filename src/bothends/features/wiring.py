@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from bothends.stores.connection import Connection
     from bothends.stores.consumers import StoredConsumer
     from bothends.stores.contract import AdminSteps
-    from bothends.stores.steps import Steps
+    from bothends.stores.steps import StepFunctionRunner, Steps
 
 
 type _Threads = dict[str, DeliveryVerifier | SagaDeadlineThread]
@@ -163,12 +163,18 @@ def check_restart(admin: AdminSteps, consumer: Consumer, row: StoredConsumer) ->
 
 
 def upgrade(
-    consumer: Consumer, name: str, row: StoredConsumer, store: Store, connection: Connection, broker: Broker
+    consumer: Consumer,
+    name: str,
+    row: StoredConsumer,
+    store: Store,
+    connection: Connection,
+    broker: Broker,
+    read: StepFunctionRunner,
 ) -> ConsumerUpgradeHook:
     """Returns the object with which a worker carries a consumer's data over from the first release."""
     from bothends.features.first_release.carry_over import LegacyConsumerUpgrade
 
-    return LegacyConsumerUpgrade(consumer, name, row, store, connection, broker)
+    return LegacyConsumerUpgrade(consumer, name, row, store, connection, broker, read)
 
 
 def choose_transaction_s(consumer: Consumer, store: Store, setting: float) -> float:

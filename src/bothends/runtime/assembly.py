@@ -51,6 +51,7 @@ from bothends.telemetry import logs
 if TYPE_CHECKING:
     from bothends.engine.worker import Worker
     from bothends.engine.worker.host import WorkerHost
+    from bothends.engine.worker.joint_start import JointStart
 
 
 _log = logs.get("assembly")
@@ -81,6 +82,7 @@ class RelayAndWorkerBuilder:
         self._brokers: dict[str, Broker] = {}
         self._stores: dict[tuple[str, str], Store] = {}
         self._hosts: dict[tuple[str, str], WorkerHost] = {}
+        self._joint_starts: dict[tuple[int, str | None], JointStart] = {}
         self._feature_threads = wiring.FeatureThreadFactory()
         counts_s = [settings.log_counts_s for settings in app.settings.values() if settings.log_counts_s]
         self._counts_s = min(counts_s, default=0.0)
@@ -179,9 +181,8 @@ class RelayAndWorkerBuilder:
         if topics is not None:
             component.run = topics.before(component.run)
         if self._probes is not None:
-            self._probes.loops[name] = lambda: (
-                None if component.ended or (topics and not topics.made.is_set()) else loop.loop_count
-            )
+            count: Callable[[], int] = (lambda: loop.loop_count) if isinstance(loop, Relay) else loop.count_progress
+            self._probes.loops[name] = lambda: None if component.ended or (topics and not topics.made.is_set()) else count()
             if broker_of is not None:
                 self._probes.broker(broker_of.service, need_broker(broker_of), self._shared_broker(broker_of))
         return component
@@ -307,12 +308,14 @@ class RelayAndWorkerBuilder:
         """Returns the components for one consumer: its worker, and the helper threads that it needs and the process does not
         have yet."""
         from bothends.engine.worker import Worker
+        from bothends.engine.worker.joint_start import JointStart
 
         settings = self._app.settings[consumer.service.name]
         by_message = need_source(settings) == "message"
         store = self.store(settings, consumer.service.schema)
         # A consumer that never calls its broker, such as a job, needs no URL.
         broker = self.broker(settings).grouped(store) if consumer.reads_broker else open_broker("memory://jobs")
+        servers = id(store), settings.broker_url if consumer.reads_broker else None
         timed = None if self._meter is None else self._meter.worker(self._group(consumer), consumer)
         if self._replacement is not None:
             timed = self._replacement.counting(self._group(consumer), timed)
@@ -338,6 +341,7 @@ class RelayAndWorkerBuilder:
             succeeds=assignment.get("handover") is not None,
             features=wiring,
             host=self.host(settings, consumer.service.schema),
+            joint_start=self._joint_starts.setdefault(servers, JointStart()),
         )
         broker_of = settings if consumer.reads_broker else None
         component = self._component(f"worker {worker.group}", worker, assignment, broker_of)

@@ -4,11 +4,12 @@ import threading
 import time
 from collections.abc import Sequence
 from contextlib import closing
+from functools import cache
 
 from bothends.admin.purge import PurgeStatistics, purge, with_old_rows
 from bothends.base.config.settings import Settings
 from bothends.brokers.contract import Broker, expire
-from bothends.engine.repairs.inbox_retention import keep_of, keeps_of
+from bothends.engine.repairs.inbox_retention import keep_from_windows, keeps_of
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
 from bothends.service import Consumer
 from bothends.stores import Store, warnings
@@ -54,13 +55,13 @@ class RetentionPurger:
 
         If the broker does not answer, the check is repeated before each purge.
         """
-        broker = self._broker
+        window = None if self._broker is None else cache(self._broker.window)
         for consumer in self._mine:
             try:
-                keep_of(consumer, broker)
+                keep_from_windows(consumer, window)
             except PublishError as error:
                 if error.blame is Blame.BROKER and error.reason != "denied":
-                    broker = None  # each further question would delay the start by another timeout
+                    window = None  # each further question would delay the start by another timeout
                 _log.debug("retention_not_checked", error=error, consumer=self._settings.group_prefix + consumer.name)
 
     def run(self, stop: threading.Event, ready: threading.Event) -> None:

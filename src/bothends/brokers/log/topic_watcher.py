@@ -31,6 +31,8 @@ class LogBrokerTopicWatcher:
         self._own: Records | None = None
         self._seen: set[GroupMembership] = set()
         """The memberships that the latest round has served."""
+        self._new: set[GroupMembership] = set()
+        """Those of them that no earlier round has served."""
         self._topics: dict[str, TopicMetadata | Exception] = {}
         """The metadata or the error that the broker returned for each of their topics in that round."""
         self._looked_at = -math.inf
@@ -47,6 +49,7 @@ class LogBrokerTopicWatcher:
         return self._looked_at + (LOOK_AGAIN_S if is_failing else groups.SqlConsumerGroupStore.beat_s)
 
     def round(self, memberships: Sequence[GroupMembership]) -> None:
+        self._new = set(memberships) - self._seen
         self._seen, self._looked_at = set(memberships), time.monotonic()
         for membership in memberships:
             if membership.records is not None:
@@ -68,7 +71,9 @@ class LogBrokerTopicWatcher:
             return
         if time.monotonic() >= self._owners_at:
             self._owners_at = time.monotonic() + groups.OWNER_EVERY_S
-            _check_owners(records, memberships)
+            _check_owners(records, [membership for membership in memberships if membership.is_owner])
+        if len(joining := [membership for membership in memberships if membership in self._new]) > 1:
+            _check_owners(records, joining)
         if records is self._own:
             # The topics have not changed, so update only the members that still wait for an answer.
             if topics == self._topics:
@@ -158,12 +163,12 @@ def _raise_if_unreachable(error: Exception) -> None:
 
 
 def _check_owners(records: Records, memberships: Sequence[GroupMembership]) -> None:
-    """Checks in one request that each member's database still owns its group, and clears ``is_owner`` where that is not
-    confirmed. Those members are then checked one by one, so that each gets its own error."""
+    """Checks in one request that each member's database owns its group, and sets ``is_owner`` to whether that is
+    confirmed. The other members are then checked one by one, so that each gets its own error."""
     expected = {
         membership.member.group: membership.member.database
         for membership in memberships
-        if membership.is_owner and membership.member.database is not None
+        if membership.member.database is not None
     }
     try:
         owners = records.owners(expected) if expected and isinstance(records, LooksUpMany) else {}

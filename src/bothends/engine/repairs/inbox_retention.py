@@ -1,10 +1,10 @@
 """Computes how long a consumer's inbox rows must be kept, and records up to which time they may have been purged."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cache
 
 from bothends.brokers.contract import Broker
-from bothends.core.retention import inbox_keep_s
+from bothends.core.retention import TopicRetention, inbox_keep_s
 from bothends.service import Consumer
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import purge_rows
@@ -28,14 +28,15 @@ def keeps_of(consumers: Sequence[Consumer], broker: Broker | None) -> list[float
     """Returns the inbox retention in seconds of each consumer, as ``keep_of`` does, but asks the broker only once for each
     topic."""
     window = None if broker is None else cache(broker.window)
-    return [
-        None
-        if consumer.inbox_keep == "forever" or (window is None and consumer.topics)
-        else inbox_keep_s(
-            consumer.name, consumer.inbox_keep, [window(topic) for topic in consumer.topics] if window else [], consumer.retry
-        )
-        for consumer in consumers
-    ]
+    return [keep_from_windows(consumer, window) for consumer in consumers]
+
+
+def keep_from_windows(consumer: Consumer, window: Callable[[str], TopicRetention] | None) -> float | None:
+    """Like ``keep_of``, with a function in place of ``Broker.window``."""
+    if consumer.inbox_keep == "forever" or (window is None and consumer.topics):
+        return None
+    windows = [window(topic) for topic in consumer.topics] if window else []
+    return inbox_keep_s(consumer.name, consumer.inbox_keep, windows, consumer.retry)
 
 
 def inbox_cutoff_s(admin: AdminSteps, consumer: int, keep_s: float, grace_s: float) -> Steps[float | None]:

@@ -2,28 +2,36 @@
 handled, because it had that handler at the time. A period is stored as a ``HandlerCoveragePeriod`` (``stores/coverage.py``)."""
 
 from collections.abc import Collection, Container, Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from bothends.base.codecs.cloudevents import from_record
 from bothends.base.events import topic_of
 from bothends.brokers.contract import Broker, StartAt
 from bothends.engine.repairs.topic_records import pages
+from bothends.engine.worker.joint_start import StartingWorker
 from bothends.engine.worker.moved_handlers import declared_as
 from bothends.errors import ConfigError, PositionLost, PublishError, Undecodable
 from bothends.message import Record
 from bothends.service import Consumer, Service, name_of
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import coverage
+from bothends.stores.connection import Connection
 from bothends.stores.consumers import StoredConsumer, functions_of, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.coverage import NEVER, ConsumerCoveredPeriods, HandlerCoveragePeriod, TopicHandlerPeriods
-from bothends.stores.steps import StepFunctionRunner, Steps
+from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
 _TAIL, _PARTITIONS_MAX = 200, 256
 """The number of records before the consumer's position that are read from each partition, and the maximum number of partitions
 for which that is done."""
 _log = logs.get("worker")
+
+
+class MustRegisterAlone(Exception):
+    """Ends a joint registration in which a consumer would change another consumer's coverage. Two consumers could otherwise
+    overwrite each other's change."""
 
 
 class MovedHandlerFinder:
@@ -41,6 +49,11 @@ class MovedHandlerFinder:
         self._previous_owners: tuple[dict[str, float], dict[str, float]] | None = None
         """Two mappings by event type: when a consumer that handled the type was forgotten, and the seconds since a consumer
         that has given up the type last handled it."""
+        self._is_alone = True
+
+    def begin_transaction(self, *, is_alone: bool) -> None:
+        """Forgets what an earlier transaction has read. ``is_alone`` says that this one registers no other consumer."""
+        self._previous_owners, self._is_alone = None, is_alone
 
     def handled_elsewhere_until(self, type_: str, now_s: float, *, is_new: bool) -> Steps[float]:
         """Returns the time until which the handler for ``type_`` may have run in another consumer. Runs in the caller's
@@ -85,6 +98,8 @@ class MovedHandlerFinder:
         record = yield from coverage.answered(self._admin, consumer)
         for topic, reading in record.topics.items():
             if (ended := record.without(topic, types)) != reading:
+                if not self._is_alone:
+                    raise MustRegisterAlone("a handler has moved between consumers")
                 yield from coverage.note_reading(self._admin, consumer, topic, ended)
 
 
@@ -116,19 +131,21 @@ class HandlerActivePeriodRecorder:
         self._tails: dict[str, _RecordsBeforeNewHandler] = {}
         self._retention_starts: dict[str, float | None] = {}
 
-    def read_broker_positions(self, broker: Broker, group: str, run: StepFunctionRunner) -> None:
+    def read_broker_positions(self, broker: Broker, group: str, start: StartingWorker, connection: Connection) -> None:
         """Reads the consumer's position from the broker, for each topic that is new or has a new handler. Must be called
         outside a transaction."""
         self._on_queues = not broker.features.positions
         if self._on_queues or not self._is_verifiable or not self._consumer.topics:
             return
         number = 0 if self._own_row is None else self._own_row.id
-        covered = run(coverage.answered(self._admin, number))
-        handled_types = run(_read_handled_types(self._admin, number))
+        covered = start.read(coverage.answered(self._admin, number), connection)
+        handled_types = start.read(_read_handled_types(self._admin, number), connection)
         try:
             for topic in self._consumer.topics:
                 if topic not in covered.topics and not self._has_read_topic(topic):
-                    self._retention_starts[topic] = _read_retention_start(broker, topic)
+                    self._retention_starts[topic] = start.ask(
+                        ("retention start", topic), partial(_read_retention_start, broker, topic)
+                    )
                     continue
                 new = {
                     type_
@@ -137,6 +154,7 @@ class HandlerActivePeriodRecorder:
                 }
                 if new and (tail := _read_tail(broker, group, topic, new)) is not None:
                     self._tails[topic] = tail
+                start.note_step()
         except (ConfigError, PositionLost, PublishError) as error:  # the worker reports it when it subscribes
             _log.debug(
                 "position_not_read",
@@ -145,10 +163,12 @@ class HandlerActivePeriodRecorder:
                 effect="the events that new handlers must have handled are determined by time instead of by position",
             )
 
-    def record_periods(self, number: int) -> Steps[None]:
+    def record_periods(self, number: int, *, is_alone: bool) -> Steps[None]:
         """Stores the coverage period of each handler in each topic. Runs in the caller's transaction, under the registration's
-        lock, and before the handlers of this start are recorded."""
+        lock, and before the handlers of this start are recorded. Unless the transaction ``is_alone``, it may raise
+        MustRegisterAlone."""
         admin = self._admin
+        self._inherited_handlers.begin_transaction(is_alone=is_alone)
         covered = yield from coverage.answered(admin, number)
         handled_types = yield from _read_handled_types(admin, number)
         for topic in sorted({*covered.topics, *self._consumer.topics}):

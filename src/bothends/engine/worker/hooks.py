@@ -16,7 +16,7 @@ from bothends.stores.common.hosts import PolledConsumerState
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import StoredConsumer
 from bothends.stores.contract import AdminSteps
-from bothends.stores.steps import Steps
+from bothends.stores.steps import StepFunctionRunner, Steps
 
 
 @dataclass(frozen=True)
@@ -60,9 +60,17 @@ class WorkerFeatureHooks(Protocol):
         """Raises ConfigError if a consumer that has run before must not start as it is declared now."""
 
     def upgrade(
-        self, consumer: Consumer, name: str, row: StoredConsumer, store: Store, connection: Connection, broker: Broker
+        self,
+        consumer: Consumer,
+        name: str,
+        row: StoredConsumer,
+        store: Store,
+        connection: Connection,
+        broker: Broker,
+        read: StepFunctionRunner,
     ) -> ConsumerUpgradeHook:
-        """Returns the upgrade for a consumer that has run before. ``name`` is its full name."""
+        """Returns the upgrade for a consumer that has run before. ``name`` is its full name. ``read`` runs queries
+        together with those of the other starting workers."""
 
     def configure_consumer(
         self,

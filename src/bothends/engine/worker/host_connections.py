@@ -11,7 +11,7 @@ import itertools
 import math
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -22,6 +22,7 @@ from bothends.stores.connection import Connection
 from bothends.stores.faults import DatabaseErrorKind, fault_of, is_refusal
 from bothends.stores.guard import guard_of
 from bothends.stores.steps import Sql, SqlResult, run
+from bothends.stores.together import execute_all
 from bothends.telemetry import logs
 
 CONNECTIONS_MAX = 3
@@ -312,6 +313,9 @@ class _AutoBorrowingConnection:
 
     def execute(self, statement: Sql, /) -> SqlResult:
         return self._call_with_connection(lambda connection: connection.execute(statement))
+
+    def execute_all(self, statements: Sequence[Sql], /) -> list[SqlResult]:
+        return self._call_with_connection(lambda connection: execute_all(statements, connection))
 
     def begin(self) -> None:
         self._is_transaction_lost = False

@@ -1,6 +1,6 @@
 """Validates a consumer and records it in its database and at its broker, before its worker reads anything.
 
-The poll thread does this, taking turns with the other workers of the process.
+The poll thread does this, together with the other starting workers of the process (``joint_start.py``).
 
 A declared consumer continues the row of the table ``consumers`` that has its name or an alias. A new name is refused if it
 would accidentally make the consumer start from the beginning.
@@ -8,6 +8,7 @@ would accidentally make the consumer start from the beginning.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import closing
 from dataclasses import dataclass
@@ -21,10 +22,11 @@ from bothends.brokers.queue.subscription import check_consumer
 from bothends.compat.retry_mode import asks_to_block
 from bothends.core import consequences
 from bothends.engine.handling.running.sqlalchemy_orm import check_factory
-from bothends.engine.repairs.inbox_retention import keep_of, note_purgeable
+from bothends.engine.repairs.inbox_retention import keep_from_windows, note_purgeable
 from bothends.engine.repairs.topic_records import has_unread
 from bothends.engine.worker.handler_coverage import HandlerActivePeriodRecorder, former_types
 from bothends.engine.worker.hooks import LegacyMessageIdScheme, WorkerFeatureHooks
+from bothends.engine.worker.joint_start import FROZEN_S, LOCK_S, StartingWorker, StartStage
 from bothends.engine.worker.maintenance import process_name
 from bothends.engine.worker.moved_handlers import check_moves, handler_names
 from bothends.engine.worker.stall_detector import note_start
@@ -35,18 +37,14 @@ from bothends.service.verifiable import cannot_verify
 from bothends.stores import Store, schema, worker_types
 from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.common.sequences import after_absence
-from bothends.stores.connection import Connection
 from bothends.stores.consumers import StoredConsumer, by_name, has_inbox_rows, recorded
 from bothends.stores.coverage import LostOffsetReplayRange, has_unverified_events, note_no_inbox, note_recovery, recoveries
 from bothends.stores.inbox_types import ConsumerRow
 from bothends.stores.operations import replay_rows
-from bothends.stores.steps import run
+from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs
 
 _PING_S = 5.0
-_LOCK_S, _FROZEN_S = 1.0, 30.0
-"""Seconds that a starting worker waits for a lock, and seconds that it may be frozen while it holds one. The process's other
-starting workers wait meanwhile."""
 _log = logs.get("worker")
 
 
@@ -130,6 +128,8 @@ class ConsumerRegistrationResult:
     any record is read."""
     former_types: dict[str, float]
     has_unverified_events: bool
+    read_at: float
+    """When ``now_s`` was read, by the monotonic clock."""
 
 
 def check_configuration(
@@ -170,132 +170,161 @@ def register(
     connect: ConnectionFactory | None = None,
     succeeds: bool = False,
     features: WorkerFeatureHooks,
+    start: StartingWorker | None = None,
 ) -> ConsumerRegistrationResult | None:
     """Finds or creates the consumer's row in the database, and records its declaration. Returns None if ``go_on()`` returns
     False while the consumer is being migrated from an earlier release."""
-    inbox = store.inbox
     name = prefix + consumer.name
+    start = start or StartingWorker(store, name)
     inherited = None
-    start = consumer.start.isoformat() if isinstance(consumer.start, datetime) else consumer.start
     connection = (connect or store.connect)(name=f"bothends {consumer.name} start")
     try:
-        schema.need(store, connection=connection)
-        database = DatabaseId(run(inbox.database(), connection), address_of(store.url))
+        start.read(schema.needing(store), connection)
+        database = DatabaseId(start.read(store.inbox.database(), connection), address_of(store.url))
         find = partial(find_consumer_row, consumer, prefix, database.id, services=services)
-        rows = run(recorded(store.admin.table), connection)
+        rows = start.read(recorded(store.admin.table), connection)
         if any(stored.is_copy(database.id) for stored in rows):
-            run(store.admin.repair_sequences(), connection)
+            start.run(store.admin.repair_sequences(), connection)
         known = find(rows)
         group = name if known is None else known.group_for(name, database.id, adopt=adopt)
         has_backlog = partial(_has_backlog, broker, group) if broker.features.positions else None
-        run(check_moves(store.admin, consumer, prefix, known, rows, services, has_backlog), connection)
+        start.run(check_moves(store.admin, consumer, prefix, known, rows, services, has_backlog), connection)
         # Skip this for a detached copy of the database. It must be able to leave the reply topic of its original.
         if known is not None and group == known.group:
-            run(features.check_restart(store.admin, consumer, known), connection)
+            start.run(features.check_restart(store.admin, consumer, known), connection)
         if consumer.topics and (adopt or known is None or not known.topics or group != known.group):
             # Claim the group before anything is recorded, because another database may own it.
             broker.claim(group, database, adopt=adopt)
+            start.note_step()
         if known is not None:
             # Migrate before the topics are recorded, because ``status`` counts the lag of the old retry topics until then.
-            upgrade = features.upgrade(consumer, name, known, store, connection, broker)
+            upgrade = features.upgrade(
+                consumer, name, known, store, connection, broker, partial(start.read, connection=connection)
+            )
             if not all(go_on() for _ in upgrade.steps()):
                 return None
             inherited = upgrade.inherited()
         periods = HandlerActivePeriodRecorder(store.admin, consumer, prefix, known, rows)
-        periods.read_broker_positions(broker, group, partial(run, executor=connection))
-        connection.begin()
-        run(store.admin.give_way(_LOCK_S, _FROZEN_S), connection)
-        run(store.markers.lock_consumer(consumer.name), connection)
-        registering = inbox.register(
-            name=name,
-            service=consumer.service.name,
-            owner=consumer.owner or "",
-            start_at=start,
-            topics=consumer.topics,
-            former=consumer.former_names(prefix, own=True),
-            database=database.id,
-            adopt=adopt,
-            find=find,
-        )
-        row = run(registering, connection)
-        _record_declaration(consumer, store, connection, row, periods)
-        connection.commit()
-        if row.processed and consumer.topics and (keep_s := _read_inbox_keep_s(consumer, broker)) is not None:
-            run(note_purgeable(store.admin, row.id, keep_s), connection)
-        run(inbox.wake_schema(row.id), connection)
-        run(note_start(store, row.id, name, database, succeeds=succeeds), connection)
-        return _load_registration(consumer, store, connection, row, database, inherited)
+        periods.read_broker_positions(broker, group, start, connection)
+        record = partial(_record_consumer, consumer, store, prefix, database.id, adopt, find, periods)
+        # A consumer that takes a new name must see the other registrations, because one of them may take the same row.
+        keeps_name = not consumer.aliases if known is None else known.name == name
+        row = start.write(StartStage.REGISTER, partial(record, is_alone=False), connection) if keeps_name else None
+        if row is None:
+            connection.begin()
+            start.run(store.admin.give_way(LOCK_S, FROZEN_S), connection)
+            row = start.run(record(is_alone=True), connection)
+            connection.commit()
+        keep_s = _read_inbox_keep_s(consumer, broker, start) if row.processed and consumer.topics else None
+        note = partial(_note_start_and_load, consumer, store, name, row, database, inherited, keep_s, succeeds=succeeds)
+        return start.write(StartStage.NOTE_START, note, connection) or start.run(note(), connection)
     finally:
         connection.rollback()
         connection.close()
 
 
-def _record_declaration(
-    consumer: Consumer, store: Store, connection: Connection, row: ConsumerRow, periods: HandlerActivePeriodRecorder
-) -> None:
-    """Records the handlers and options with which the consumer starts. Must be called in the registration's transaction."""
+def _record_consumer(
+    consumer: Consumer,
+    store: Store,
+    prefix: str,
+    database: str,
+    adopt: bool,
+    find: Callable[[list[StoredConsumer]], StoredConsumer | None],
+    periods: HandlerActivePeriodRecorder,
+    *,
+    is_alone: bool,
+) -> Steps[ConsumerRow]:
+    """Records the consumer, and the handlers and options with which it starts. Runs in the caller's transaction, which
+    registers other consumers too unless it ``is_alone``."""
+    yield from store.markers.lock_consumer(consumer.name)
+    row = yield from store.inbox.register(
+        name=prefix + consumer.name,
+        service=consumer.service.name,
+        owner=consumer.owner or "",
+        start_at=consumer.start.isoformat() if isinstance(consumer.start, datetime) else consumer.start,
+        topics=consumer.topics,
+        former=consumer.former_names(prefix, own=True),
+        database=database,
+        adopt=adopt,
+        find=find,
+    )
     if consumer.topics:
-        run(periods.record_periods(row.id), connection)
-        run(worker_types.note_first_starts(store.admin, store.inbox, row.id, consumer.handlers), connection)
-        run(store.inbox.saw(row.id, "handler", handler_names(consumer)), connection)
-        run(worker_types.note_start(store.admin, row.id, process_name(), consumer.handlers), connection)
+        yield from periods.record_periods(row.id, is_alone=is_alone)
+        yield from worker_types.note_first_starts(store.admin, store.inbox, row.id, consumer.handlers)
+        yield from store.inbox.saw(row.id, "handler", handler_names(consumer))
+        yield from worker_types.note_start(store.admin, row.id, process_name(), consumer.handlers)
     if consumer.reads_bands:
-        run(store.inbox.saw(row.id, "bands", [process_name()]), connection)
+        yield from store.inbox.saw(row.id, "bands", [process_name()])
     # A release that did not verify deliveries may have run this consumer without an inbox. A replay also leaves it empty.
     if cannot_verify(consumer) or (
         row.processed
-        and not run(has_inbox_rows(store.admin, row.id), connection)
-        and run(replay_rows.latest(store.admin, row.id), connection) is None
+        and not (yield from has_inbox_rows(store.admin, row.id))
+        and (yield from replay_rows.latest(store.admin, row.id)) is None
     ):
-        run(note_no_inbox(store.admin, row.id, consumer.topics), connection)
+        yield from note_no_inbox(store.admin, row.id, consumer.topics)
     if consumer.sequenced:
-        run(after_absence(store.admin, row.id, consumer.gap_patience.total_seconds()), connection)
+        yield from after_absence(store.admin, row.id, consumer.gap_patience.total_seconds())
+    return row
 
 
-def _load_registration(
+def _note_start_and_load(
     consumer: Consumer,
     store: Store,
-    connection: Connection,
+    name: str,
     row: ConsumerRow,
     database: DatabaseId,
     inherited: LegacyMessageIdScheme | None,
-) -> ConsumerRegistrationResult:
-    """Reads what the worker needs to know about a registered consumer, and writes its first progress report."""
-    recovered = run(recoveries(store.admin, row.id), connection)
-    former = run(former_types(store.admin, consumer, row.id), connection)
-    is_open = run(has_unverified_events(store.admin, row.id), connection)
-    now_s = run(store.inbox.consumed(row.id, 0), connection).now_s
-    return ConsumerRegistrationResult(row, database, inherited, now_s, recovered, former, is_open)
+    keep_s: float | None,
+    *,
+    succeeds: bool,
+) -> Steps[ConsumerRegistrationResult]:
+    """Records the start of a registered consumer's worker, reads what the worker needs to know, and writes its first progress
+    report. Runs in or outside a transaction."""
+    if keep_s is not None:
+        yield from note_purgeable(store.admin, row.id, keep_s)
+    yield from store.inbox.wake_schema(row.id)
+    yield from note_start(store, row.id, name, database, succeeds=succeeds)
+    recovered = yield from recoveries(store.admin, row.id)
+    former = yield from former_types(store.admin, consumer, row.id)
+    is_open = yield from has_unverified_events(store.admin, row.id)
+    now_s = (yield from store.inbox.consumed(row.id, 0)).now_s
+    return ConsumerRegistrationResult(row, database, inherited, now_s, recovered, former, is_open, time.monotonic())
 
 
 def _has_backlog(broker: Broker, group: str, topic: str) -> bool:
     return any(has_unread(broker, lag, lag.high) for lag in broker.lag(group, [topic]))
 
 
-def _read_inbox_keep_s(consumer: Consumer, broker: Broker) -> float | None:
+def _read_inbox_keep_s(consumer: Consumer, broker: Broker, start: StartingWorker) -> float | None:
     try:
-        return keep_of(consumer, broker)
+        return keep_from_windows(consumer, lambda topic: start.ask(("window", topic), partial(broker.window, topic)))
     except (ConfigError, PublishError) as error:  # a purge fails in the same way, and reports it
         _log.debug("retention_not_checked", error=error, consumer=consumer.name)
         return None
 
 
 def claim_group(
-    registration: ConsumerRegistrationResult, consumer: Consumer, store: Store, broker: Broker, connect: ConnectionFactory
+    registration: ConsumerRegistrationResult,
+    consumer: Consumer,
+    store: Store,
+    broker: Broker,
+    connect: ConnectionFactory,
+    start: StartingWorker,
 ) -> tuple[str, StartAt]:
     """Claims the consumer group. Returns the id of the broker's cluster, and where partitions without a position begin.
     Raises PositionLost if the broker has forgotten the positions of a consumer that has run."""
     row = registration.row
     topics = consumer.topics
     # Ping first, because a client subscribes to an unavailable broker without raising an error.
-    broker.ping(_PING_S)
+    start.ask("ping", partial(broker.ping, _PING_S))
     broker.claim(row.group, registration.database)
-    cluster = broker.cluster_id()
+    cluster = start.ask("cluster", broker.cluster_id)
+    has_run = broker.features.positions and row.processed and not row.first
+    lags = start.read_lag(broker, row.group, topics if has_run else ())
     # Queue ids belong to one group, and a detached copy of the database has different ones.
     if not broker.features.positions:
         cluster = f"{cluster} {row.group}"
-    elif row.processed and not row.first:
-        lags = broker.lag(row.group, topics)
+    elif has_run:
         if lags and all(lag.position < 0 for lag in lags):
             # Deleting a topic deletes its positions. If it is still the same topic, the reason for their loss is unknown.
             before = row.topic_ids

@@ -42,6 +42,7 @@ from bothends.engine.worker.hooks import WorkerFeatureHooks
 from bothends.engine.worker.host import WorkerHost
 from bothends.engine.worker.in_flight import InFlightTracker, WorkerPhase
 from bothends.engine.worker.in_flight_lock import InFlightTrackerLock
+from bothends.engine.worker.joint_start import JointStart, StartingWorker
 from bothends.engine.worker.load_reporter import ConsumerGroupBusyNotifier
 from bothends.engine.worker.maintenance import ConsumerMaintenance
 from bothends.engine.worker.registration import ConsumerRegistrationResult, check_configuration, claim_group, register
@@ -85,13 +86,14 @@ class Worker:
     PostgreSQL's write-ahead log. With ``adopt``, the worker takes over a consumer group that is recorded for another database.
     ``room`` is the limit for parked messages. ``services`` are the names of the application's services, so that a renamed
     service is detected. ``host`` is shared with the process's other workers on this store; without it the worker has its own.
+    Workers with the same ``joint_start`` start together, and must have the same store and broker.
 
     For ``timed`` see ``BatchSizer``, for ``retire_process`` see ``AbandonedThreadWatcher``, and for ``succeeds`` see
     ``note_start``. ``features`` is the module ``features/wiring.py``.
     """
 
     loop_count = 0
-    """A counter that keeps growing as long as the worker's poll thread is not stuck. Health probes read it."""
+    """A counter that keeps growing as long as the worker's poll thread is not stuck."""
     idle_loop_count = 0
     """A counter that grows while this worker is reading and finds nothing to do. The verifier reads it, and
     ``active_registration`` too."""
@@ -102,6 +104,7 @@ class Worker:
     needs_poll = False
     """Whether the worker must poll again without waiting."""
     on_wake: Callable[[], None] | None = None
+    _has_started = False
     _registration: ConsumerRegistrationResult
     """Set in ``_start_threads``, like the next four attributes."""
     _shared: WorkerSharedState
@@ -134,6 +137,7 @@ class Worker:
         timed: Callable[[str, float, bool, str | None], None] | None = None,
         host: WorkerHost | None = None,
         succeeds: bool = False,
+        joint_start: JointStart | None = None,
     ) -> None:
         self._is_retiring = False
         self._has_stop_timeout_begun = False
@@ -150,6 +154,7 @@ class Worker:
         self._lease_s = lease_s
         self._retire_process = retire_process
         self.by_message = by_message
+        self._start = StartingWorker(store, self.group, joint_start)
         self._register = partial(
             register,
             prefix=prefix,
@@ -158,6 +163,7 @@ class Worker:
             connect=self.host.connect,
             succeeds=succeeds,
             features=features,
+            start=self._start,
         )
         self._batch_sizer = BatchSizer(transaction_s, timed=timed)
         self._broker_id = ""
@@ -203,6 +209,7 @@ class Worker:
         try:
             yield from self._register_and_consume(ready, stop_timeout_s)
         except Exception as error:
+            self._start.leave()
             note_stop(self.store, self.group, error, self.host.connect_briefly)
             raise
 
@@ -211,17 +218,18 @@ class Worker:
         attempt = partial(self._register, self.consumer, self.store, self.broker, go_on=self._count_loop_and_continue)
         registration = self._retry_until_servers_answer(attempt, self.store.url)
         if registration is None:
+            self._start.leave()
             return
         self._start_threads(registration)
         try:
             if not self._policy.reads_broker:  # the maintenance thread plans its runs
                 self._maintenance.note_joined("", {})
-                ready.set()
+                self._end_start(ready)
                 yield partial(self.host.get_reader(None).add, self, None)
                 self._raise_error_of_other_threads()
                 return
             self._retry_until_servers_answer(self._subscribe, self.broker.url, self.store.url)
-            ready.set()
+            self._end_start(ready)
             has_slept = False
             while self._count_loop_and_continue():
                 with stopping_when(self._is_stopping):
@@ -240,6 +248,11 @@ class Worker:
             raise
         finally:
             self._shut_down(stop_timeout_s)
+
+    def count_progress(self) -> int:
+        """Returns a number that keeps changing as long as the worker is not stuck. A starting worker takes turns with the
+        others, so their progress counts too. Health probes call it."""
+        return self.loop_count + (0 if self._has_started else self._start.joint.progress)
 
     def problem(self) -> str | None:
         """Returns why this worker takes no messages although it runs, or None. Any thread may call it."""
@@ -286,6 +299,7 @@ class Worker:
                     outages.back(url, self.group)
                 return result
             except Exception as error:
+                self._start.leave()
                 broker_away = isinstance(error, PublishError) and (
                     error.blame is Blame.BROKER or error.reason in _PARTITION_AWAY
                 )
@@ -299,11 +313,16 @@ class Worker:
                 self._stop.wait(_START_AGAIN_S)
         return None
 
+    def _end_start(self, ready: threading.Event) -> None:
+        self._start.leave()
+        self._has_started = True
+        ready.set()
+
     def _start_threads(self, registration: ConsumerRegistrationResult) -> None:
         row = registration.row
         inherited = registration.inherited
         clock = self.host.clock
-        clock.set(registration.now_s)
+        clock.set(registration.now_s + time.monotonic() - registration.read_at)
         config = self._features.configure_consumer(
             self.consumer if inherited is None else inherited.consumer,
             row.id,
@@ -349,7 +368,7 @@ class Worker:
 
     def _subscribe(self) -> None:
         self._broker_id, self._start_at = claim_group(
-            self._registration, self.consumer, self.store, self.broker, self.host.connect
+            self._registration, self.consumer, self.store, self.broker, self.host.connect, self._start
         )
         self._join_group()
         self.active_registration = self._registration

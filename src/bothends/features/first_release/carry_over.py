@@ -34,7 +34,7 @@ from bothends.stores.connection import Connection
 from bothends.stores.consumers import StoredConsumer
 from bothends.stores.inbox_types import NewInboxEntry
 from bothends.stores.rows import BlockedKey, OrderingKey, ParkedOrDeadMessage
-from bothends.stores.steps import Steps, run
+from bothends.stores.steps import StepFunctionRunner, Steps, run
 from bothends.stores.transactions import in_transaction
 from bothends.telemetry import logs
 
@@ -53,10 +53,17 @@ _log = logs.get("worker")
 
 class LegacyConsumerUpgrade:
     """Migrates the consumer ``row`` from the legacy release ``deacb9c``, by parking the unread messages of its retry topics.
-    ``group`` is its full name in the code."""
+    ``group`` is its full name in the code. ``read`` runs the first query, by default on ``connection``."""
 
     def __init__(
-        self, consumer: Consumer, group: str, row: StoredConsumer, store: Store, connection: Connection, broker: Broker
+        self,
+        consumer: Consumer,
+        group: str,
+        row: StoredConsumer,
+        store: Store,
+        connection: Connection,
+        broker: Broker,
+        read: StepFunctionRunner | None = None,
     ) -> None:
         self._consumer = consumer
         self._group = group
@@ -65,7 +72,8 @@ class LegacyConsumerUpgrade:
         self._admin = store.admin
         self._connection = connection
         self._broker = broker
-        self.note = run(carried(self._admin, row), connection)
+        reading = carried(self._admin, row)
+        self.note = run(reading, connection) if read is None else read(reading)
         """The stored state of the migration. None if the consumer does not come from the legacy release."""
 
     def inherited(self) -> LegacyMessageIdScheme | None:
