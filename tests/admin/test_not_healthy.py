@@ -37,7 +37,7 @@ def test_the_broker_no_longer_has_the_position(shelf: Shelf, position: int, lost
     shelf.sql("update {s}.consumers set seen_at = {ago:age_s}", age_s=3_600.0)
     [consumer] = shelf.run(status.consumer_status(shelf.admin))
     consumer["long_runs"] = []
-    lag._add_lag(consumer, broker, [], patience_s=60)
+    lag._add_lag(consumer, lag.BrokerReading(broker, [consumer]), [], patience_s=60)
     assert ["consumers reset" in finding.fix for finding in health.of_consumer(consumer)] == [True] * lost
 
 

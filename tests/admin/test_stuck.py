@@ -26,7 +26,7 @@ from bothends import ConfigError, Service
 from bothends.admin import metrics, status
 from bothends.admin.console import AdminSession
 from bothends.admin.health import findings, of_consumer, of_outbox
-from bothends.admin.lag import _add_lag
+from bothends.admin.lag import BrokerReading, _add_lag
 from bothends.brokers import open_broker
 from bothends.engine.relay import Relay
 from bothends.engine.relay.settings import RelaySettings
@@ -485,7 +485,7 @@ def test_restarts_are_no_progress(shelf: Shelf, tmp_path: Path, monkeypatch: pyt
     consumer["long_runs"] = []
     with closing(open_broker(f"embedded:///{tmp_path}/log.db")) as broker:
         broker.create_topic(TOPIC, 1)
-        _add_lag(consumer, broker, [], patience_s=600)
+        _add_lag(consumer, BrokerReading(broker, [consumer]), [], patience_s=600)
     assert [one.kind for one in of_consumer(consumer)] == ["stalled"]
 
 
@@ -500,7 +500,7 @@ def test_a_partition_that_the_broker_leaves_out_is_not_counted_as_empty(
         broker.create_topic(TOPIC, 2)
         whole = broker.lag("inventory.stock", [TOPIC])
         monkeypatch.setattr(broker, "lag", lambda *_: whole[:1])
-        _add_lag(consumer, broker, [], patience_s=600)
+        _add_lag(consumer, BrokerReading(broker, [consumer]), [], patience_s=600)
     [finding] = of_consumer(consumer)
     assert (consumer["lag"], finding.what.endswith("for only 1 of its 2 partitions")) == (None, True)
 

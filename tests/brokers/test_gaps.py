@@ -13,7 +13,7 @@ from confluent_kafka import Producer
 from bothends.admin import resets, status
 from bothends.admin.console import AdminDatabase
 from bothends.admin.dead_letters import letters
-from bothends.admin.lag import _add_lag
+from bothends.admin.lag import BrokerReading, _add_lag
 from bothends.base.codecs import manifests
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition, StartAt
@@ -70,7 +70,7 @@ def stand_at(broker: Any, number: int) -> None:
 def consumer_status(shelf: Shelf, broker: Any) -> dict[str, Any]:
     [consumer] = shelf.run(status.consumer_status(shelf.admin))
     consumer["long_runs"] = []
-    _add_lag(consumer, broker, [], patience_s=60)
+    _add_lag(consumer, BrokerReading(broker, [consumer]), [], patience_s=60)
     return consumer
 
 

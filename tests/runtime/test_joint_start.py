@@ -303,3 +303,14 @@ def test_the_status_gives_each_consumer_its_own_lag(network: WatchedNetwork) -> 
             broker.grouped(open_store(network.url)).set_position(f"shop.c{number}", (TOPIC, partition, number))
     lags = {consumer["consumer"]: consumer["lag"] for consumer in read_status(network, service)[1]}
     assert lags == {"shop.c0": 5, "shop.c1": 4, "shop.c2": 3}
+
+
+@pytest.mark.needs("pgbouncer")
+def test_consumers_start_together_behind_a_pooler(pg_database: str, pooled: Callable[..., str]) -> None:
+    url = pooled(pg_database, size=4)
+    schema.apply(open_store(url))
+    with closing(open_broker(url)) as broker:
+        broker.create_topic(TOPIC, 2)
+    assert start(shop(url, FEW)) == {}
+    [(transactions,)] = ask(pg_database, "select count(distinct xmin::text) from bothends.meta where name like 'handler:%'")
+    assert transactions == 1

@@ -111,7 +111,7 @@ def test_a_locked_row_of_one_consumer_stops_no_other_and_is_a_trouble(
 def test_a_start_that_waits_for_a_locked_row_lets_other_consumers_start(
     pg_database: str, broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("bothends.engine.worker.registration._LOCK_S", 0.2)
+    monkeypatch.setattr("bothends.engine.worker.registration.LOCK_S", 0.2)
     host = WorkerHost(prepared(pg_database))
     with closing(Desk(host.store)) as locked, closing(Desk(host.store)) as other, ThreadPoolExecutor(1) as pool:
         locked.declare(lambda event, ctx: locked.note(ctx))
