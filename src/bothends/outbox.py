@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime, timedelta
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Protocol, TypedDict
 
 from bothends.base.codecs.outbox_rows import (
@@ -18,6 +19,7 @@ from bothends.base.codecs.outbox_rows import (
 from bothends.base.contexts import ADD_TO_OUTBOX, RUNNING, refuse_in_replayable
 from bothends.base.events import UNSET, EventId, Unset, default_topic_of
 from bothends.errors import AddError, ConfigError, InvalidEvent
+from bothends.integrations.django_commits import wake_after_commit
 from bothends.stores import open_store
 from bothends.stores.caller_transaction import CallerConnectionInfo, Dialect, handle_of, join, join_async, send_on_psycopg
 from bothends.stores.contract import OutboxSteps
@@ -89,8 +91,8 @@ class Outbox:
     With the setting ``relay_source="message"``, events are written to PostgreSQL's write-ahead log instead of a table. The
     setting is read once, at the first ``add``.
 
-    When a SQLAlchemy session commits, the relays on the same machine are notified. Other kinds of transaction have no commit
-    hook, so the relay finds their events by polling.
+    The commit of a SQLAlchemy session, of Django's ``atomic()`` or of a handler wakes the relays on the same machine. Other
+    kinds of transaction have no commit hook, so a polling relay finds their events at its next poll.
     """
 
     def __init__(
@@ -224,6 +226,8 @@ class Outbox:
         # id, or with strict order, needs more and takes the general path.
         if handle.name != "psycopg" or (statement := self._plain(row)) is None:
             join(tx, self._adding([row]))
+            if handle.name == "django":
+                self._wake_after_django_commit(tx)
         else:
             send_on_psycopg(tx, statement)
         return row.id
@@ -294,6 +298,8 @@ class Outbox:
             return []
         watch_session(tx, handle, self.schema, rows[0].type)
         join(tx, self._adding(rows))
+        if handle.name == "django":
+            self._wake_after_django_commit(tx)
         return [row.id for row in rows]
 
     def add_many_async(self, tx: AsyncTransaction, events: Iterable[object]) -> Coroutine[Any, Any, list[EventId]]:
@@ -323,8 +329,11 @@ class Outbox:
         return row
 
     def _check_and_trace(self, row: OutboxRow) -> None:
-        if (run := RUNNING.get()) is not None and run.runner.config.consumer.replayable:
-            refuse_in_replayable(ADD_TO_OUTBOX, run)
+        if (run := RUNNING.get()) is not None:
+            if run.runner.config.consumer.replayable:
+                refuse_in_replayable(ADD_TO_OUTBOX, run)
+            # A handler is adding an event to its connection or session, which the worker commits.
+            run.runner.has_added_events = True
         # Skip ``check`` only for a small event without headers, in table mode and without Debezium. ``is not False`` also
         # catches None: the first event must go through ``check``, which reads the setting ``relay_source``.
         if self._by_message is not False or self._debezium or row.headers or len(row.body or b"") > SMALL:
@@ -395,6 +404,18 @@ class Outbox:
         statement = self._plain(row)
         assert statement is not None
         return row.id, statement
+
+    def _wake_after_django_commit(self, connection: Any) -> None:
+        wake_after_commit(connection, self.schema, self._runtime_dir)
+
+    @cached_property
+    def _runtime_dir(self) -> str | None:
+        from bothends.base.config.resolving import runtime_dir
+
+        try:
+            return runtime_dir(self.service)
+        except ConfigError:  # the relay reports an invalid setting, and an event does not depend on it
+            return None
 
     def _read_source(self) -> None:
         from bothends.base.config.resolving import relay_source

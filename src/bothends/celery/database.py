@@ -11,7 +11,7 @@ from typing import Any
 from bothends.base.codecs.cloudevents import is_name
 from bothends.base.codecs.outbox_rows import OutboxRow, outbox_row
 from bothends.base.config.resolving import need_database, resolve
-from bothends.base.contexts import handled_message
+from bothends.base.contexts import RUNNING, handled_message
 from bothends.base.system import wakeup
 from bothends.celery.calls import StoredCeleryCall, encode_call
 from bothends.core.message_names import CELERY_TASK_TYPE, task_from
@@ -92,6 +92,8 @@ class CeleryDatabase:
         """Adds a call to the open transaction of the session or connection ``tx``."""
         watch_session(tx, handle_of(tx, asynchronous=False), self.service.schema, CELERY_TASK_TYPE)
         join(tx, lambda dialect: self._add(dialect, row))
+        if (run := RUNNING.get()) is not None:  # the worker commits a handler's transaction, and then wakes the relays
+            run.runner.has_added_events = True
 
     def add_and_commit(self, row: OutboxRow, *, may_wait: bool = True) -> None:
         self.transact(partial(self._add, self.store.dialect.name, row), is_one_statement=self._is_marked, may_wait=may_wait)

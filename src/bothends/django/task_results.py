@@ -85,6 +85,7 @@ def store_with_event(
         return None
     result = replace(result, id=event[0], enqueued_at=timezone.now())
     store(result, call, added["topic"], key=None, keep=keep, event=event[1])
+    project_service().outbox._wake_after_django_commit(connections[configured().alias])
     return result
 
 

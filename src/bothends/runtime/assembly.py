@@ -327,6 +327,7 @@ class RelayAndWorkerBuilder:
             resources=resources,
             observe=self._observe,
             by_message=by_message,
+            runtime_dir=settings.runtime_dir,
             retire_process=None if self._replacement is None else self._replacement.retire_for_stuck_thread,
             registry_url=settings.registry_url,
             adopt=bool(assignment.get("adopt")),

@@ -92,6 +92,13 @@ def broker_url(service: str, in_code: str | None) -> str | None:
     return None if raw_and_origin is None else normal_broker(setting.parse(*raw_and_origin))
 
 
+def runtime_dir(service: str) -> str | None:
+    """Resolves only the setting ``runtime_dir``, or returns None if it is not set. Raises ConfigError for an invalid value."""
+    setting = DECLARED["runtime_dir"]
+    raw_and_origin = _find(setting, service, None, {}, read_toml())
+    return None if raw_and_origin is None else cast("str", setting.parse(*raw_and_origin))
+
+
 def _find(
     setting: SettingDeclaration,
     service: str,

@@ -6,11 +6,12 @@ name is derived from its database.
 
 import contextlib
 import hashlib
+import math
 import os
 import select
 import socket
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cache
 from typing import Protocol
 from urllib.parse import parse_qsl, unquote
@@ -21,6 +22,7 @@ from bothends.errors import ConfigError
 
 RELAYS_MAX = 16
 """Largest number of relays of one database that are notified."""
+_LIST_AGAIN_S = 1.0
 
 
 def database_of(url: str, schema: str = "bothends") -> str:
@@ -87,16 +89,36 @@ def _remove(path: str) -> None:
 
 def notify(database: str, runtime_dir: str | None = None) -> None:
     """Wakes the relays of ``database`` (a name from ``database_of``) on this machine. Never waits, never raises."""
+    for path in _find_sockets(database, runtime_dir):
+        _send(path)
+
+
+def _find_sockets(database: str, runtime_dir: str | None) -> list[str]:
     if not hasattr(socket, "AF_UNIX"):
-        return  # Windows, where no relay runs
+        return []  # Windows, where no relay runs
     prefix = _prefix(database)
     try:
         where = directory(runtime_dir)
         paths = [entry.path for entry in os.scandir(where) if entry.name.startswith(prefix)]
     except OSError, ConfigError:
-        return  # without the directory no relay has a socket
-    for path in paths[:RELAYS_MAX]:
-        _send(path)
+        return []  # without the directory no relay has a socket
+    return paths[:RELAYS_MAX]
+
+
+class RelayNotifier:
+    """Does the same as ``notify`` for a process that commits often. It lists the sockets at most once a second, so a relay may
+    have to rely on polling for its first second. Threads share it without a lock."""
+
+    def __init__(self, database: str, runtime_dir: str | None, *, clock: Callable[[], float] = time.monotonic) -> None:
+        self._database, self._runtime_dir, self._clock = database, runtime_dir, clock
+        self._paths: list[str] = []
+        self._listed_at = -math.inf
+
+    def notify(self) -> None:
+        if (now := self._clock()) >= self._listed_at + _LIST_AGAIN_S:
+            self._paths, self._listed_at = _find_sockets(self._database, self._runtime_dir), now
+        for path in self._paths:
+            _send(path)
 
 
 class HasFileDescriptor(Protocol):

@@ -23,6 +23,7 @@ from functools import partial
 from bothends.base.events import queue_of
 from bothends.base.registry import ConfluentRegistryClient
 from bothends.base.system.processes import this_process
+from bothends.base.system.wakeup import RelayNotifier, database_of
 from bothends.base.versions import chain
 from bothends.brokers.contract import Broker, Partition, StartAt, Subscription, SupportsPerTopicBalancing, queues_for
 from bothends.brokers.log.broker import RecordsBroker
@@ -87,7 +88,8 @@ class Worker:
     service is detected. ``host`` is shared with the process's other workers on this store; without it the worker has its own.
 
     For ``timed`` see ``BatchSizer``, for ``retire_process`` see ``AbandonedThreadWatcher``, and for ``succeeds`` see
-    ``note_start``. ``features`` is the module ``features/wiring.py``.
+    ``note_start``. ``runtime_dir`` has the sockets of the relays that a handler's commit wakes. ``features`` is the module
+    ``features/wiring.py``.
     """
 
     loop_count = 0
@@ -134,6 +136,7 @@ class Worker:
         timed: Callable[[str, float, bool, str | None], None] | None = None,
         host: WorkerHost | None = None,
         succeeds: bool = False,
+        runtime_dir: str | None = None,
     ) -> None:
         self._is_retiring = False
         self._has_stop_timeout_begun = False
@@ -150,6 +153,7 @@ class Worker:
         self._lease_s = lease_s
         self._retire_process = retire_process
         self.by_message = by_message
+        self._relays = RelayNotifier(database_of(store.url, store.schema), runtime_dir)
         self._register = partial(
             register,
             prefix=prefix,
@@ -329,6 +333,7 @@ class Worker:
             recovered=registration.recovered,
             former_types=registration.former_types,
             pause_reader=pause_reader,
+            wake_relays=self._relays.notify,
         )
         check_middleware(config)
         self._registration = registration

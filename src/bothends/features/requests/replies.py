@@ -55,7 +55,7 @@ class RequestReplyHook(HandlerTransactionHook):
         outcomes: Sequence[tuple[Delivery, DeliveryOutcome]],
         dead_letters: Mapping[Delivery, ParkedOrDeadMessage],
         rows_added: Sequence[OutboxRow],
-    ) -> Steps[None]:
+    ) -> Steps[bool]:
         """Adds a reply to the outbox for each request that this transaction settles."""
         dead = {delivery: dead_letter_failure(stored.reason, stored.error) for delivery, stored in dead_letters.items()}
         new_replies = {(row.source, row.id): row.as_reply() for row in rows_added if isinstance(row, BufferedReply)}
@@ -79,6 +79,7 @@ class RequestReplyHook(HandlerTransactionHook):
                 rows.append(row)
         if rows:
             yield from config.outbox.add(rows)
+        return bool(rows)
 
 
 def _read_stored_reply(config: ConsumerRuntimeView, delivery: Delivery) -> Steps[EncodedReply | None]:

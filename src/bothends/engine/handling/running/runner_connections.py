@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, ClassVar, Protocol
 
+from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.engine.handling.running.missing_awaits import watch
 from bothends.engine.handling.running.orm import OrmAdapter
 from bothends.engine.handling.running.sqlalchemy_orm import orm_of
@@ -192,6 +193,8 @@ class HandlerConnectionManager[K: Connection | AsyncConnection](ABC):
         self.is_in_callbacks = False
         """Whether the ORM is calling the callbacks that handlers have registered for the end of their transaction. Other
         threads read this."""
+        self.has_added_events = False
+        """Whether the current transaction has added events, so that its commit must wake the relays."""
         self._borrower = borrower
         self._orm: OrmAdapter | None = None
         """The ORM adapter. It moves from one borrowed connection to the next, so that a run can span several. It is discarded
@@ -359,10 +362,15 @@ class HandlerConnectionManager[K: Connection | AsyncConnection](ABC):
         orm = self._get_or_create_orm()
         guard.user = self
         guard.thread = None
-        guard.lend(partial(add_emitted, self.config))
+        guard.lend(self._add_emitted)
         self.attached = ConnectionWithOrmAdapter(opened.connection, guard, orm)
         orm.borrow(opened.connection.driver, opened.attachment)
         self._prepare_guard(guard)
+
+    def _add_emitted(self, rows: Sequence[OutboxRow]) -> Steps[None]:
+        """Writes emitted events while their handler is still running."""
+        self.has_added_events = True
+        return add_emitted(self.config, rows)
 
     def _prepare_guard(self, guard: Guard) -> None:
         self._bind_guard(guard)
@@ -407,7 +415,7 @@ class HandlerConnectionManager[K: Connection | AsyncConnection](ABC):
             self.permit.disconnected()
             yield connection.close
             raise
-        guard.remember_settings(connection.driver, partial(add_emitted, self.config), partial(self.ask, executor=connection))
+        guard.remember_settings(connection.driver, self._add_emitted, partial(self.ask, executor=connection))
         if self.is_async:
             watch(connection.driver, "ctx.connection")
         attached = self.attached = ConnectionWithOrmAdapter(connection, guard, orm)

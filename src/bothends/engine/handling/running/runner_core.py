@@ -333,6 +333,8 @@ class HandlerRunnerBase[K: Connection | AsyncConnection](HandlerConnectionManage
             self.permit.lapse_later(command)
         elif command is ControlCommand.SHARED:
             self.permit.share()
+        elif command is ControlCommand.WAKE_AFTER_COMMIT:
+            self.has_added_events = True
         elif command is ControlCommand.CONNECT:
             try:
                 extra = yield self.config.store.connect_async if self.is_async else self.config.store.connect
@@ -382,7 +384,10 @@ class HandlerRunnerBase[K: Connection | AsyncConnection](HandlerConnectionManage
         guard.write_error = None
         guard.contended = None
         guard.raised = None
+        has_added_events, self.has_added_events = self.has_added_events, False
         yield end
+        if committed and has_added_events:
+            self.config.wake_relays()
         if not committed:
             yield attached.orm.release  # a cancelled run has not released its session yet
         self.is_in_callbacks = True

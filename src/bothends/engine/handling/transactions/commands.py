@@ -31,6 +31,8 @@ class ControlCommand(enum.Enum):
     that has already begun may commit even after its partition was revoked."""
     SHARED = "shared"
     """Lets other runs start again after ``RunHandlerAloneCommand``."""
+    WAKE_AFTER_COMMIT = "wake after commit"
+    """Says that the transaction has added events, so that its commit wakes the relays on this machine."""
     CONNECT = "connect"
     """Opens and closes one more connection. Raises ``ExtraConnectionFailed``."""
 

@@ -129,6 +129,8 @@ class ConsumerRuntime:
     missing_events: HandlerWarning = field(default_factory=lambda: HandlerWarning(NOT_STORED_WITH_CALL))
     pause_reader: OperatorPauseReader | None = None
     """None in the test kit and the explorer, where no operator can pause a consumer."""
+    wake_relays: Callable[[], None] = lambda: None
+    """Called after the commit of a transaction that has added events. It must neither wait nor raise."""
     prepare_thread: Callable[[], None] = lambda: None
     """Called on the thread that creates a runner."""
 

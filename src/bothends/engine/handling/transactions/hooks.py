@@ -66,9 +66,10 @@ class HandlerTransactionHook:
         outcomes: Sequence[tuple[Delivery, DeliveryOutcome]],
         dead_letters: Mapping[Delivery, ParkedOrDeadMessage],
         rows_added: Sequence[OutboxRow],
-    ) -> Steps[None]:
-        """Runs at the end of a transaction, after the engine's own writes."""
+    ) -> Steps[bool]:
+        """Runs at the end of a transaction, after the engine's own writes. Returns whether it has added events."""
         yield from ()
+        return False
 
 
 class SkipCancelledHook(HandlerTransactionHook):

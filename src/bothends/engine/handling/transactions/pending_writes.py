@@ -10,6 +10,7 @@ import msgspec
 
 from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.core.consuming import DeliveryOutcome, KeyBlockReason
+from bothends.engine.handling.transactions.commands import Commands, ControlCommand
 from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.dead_letter_topic import build_dead_letter_copy
 from bothends.engine.handling.transactions.delivery import Delivery
@@ -55,9 +56,10 @@ class PendingOutcomeWrites:
         if len(self.outcomes) + len(self.given_back) != len(part) or set(part).difference(accounted, self.given_back):
             raise AssertionError("not every message of a transaction has exactly one outcome, so it is not committed")
 
-    def write(self, config: ConsumerRuntime) -> Steps[None]:
+    def write(self, config: ConsumerRuntime) -> Commands[None]:
         inbox = config.store.inbox
         consumer = config.consumer
+        has_added_events = bool(self.rows_added)
         if self.blocks:
             yield from inbox.park(config.number, (), [block for _, block in self.blocks])
         for dead, group in groupby(self.stored, key=itemgetter(1)):
@@ -66,6 +68,7 @@ class PendingOutcomeWrites:
                 yield from inbox.dead_letter(config.number, consumer.owner or "", messages)
                 if consumer.dead_letter_topic is not None:
                     yield from config.outbox.add([build_dead_letter_copy(config, stored) for stored in messages])
+                    has_added_events = True
             else:
                 yield from inbox.park(config.number, messages, ())
         if self.lines:
@@ -78,7 +81,9 @@ class PendingOutcomeWrites:
             yield from add_emitted(config, self.rows_added)
         for hook in config.hooks:
             letters = {delivery: stored for delivery, dead, stored in self.stored if dead}
-            yield from hook.after_writes(config, self.outcomes, letters, self.rows_added)
+            has_added_events |= yield from hook.after_writes(config, self.outcomes, letters, self.rows_added)
+        if has_added_events:
+            yield ControlCommand.WAKE_AFTER_COMMIT
 
 
 def add_emitted(config: ConsumerRuntime, rows_added: Sequence[OutboxRow]) -> Steps[None]:
