@@ -7,6 +7,7 @@ import select
 import statistics
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -32,6 +33,8 @@ _GOALS = {
 }
 ORDERS_QUICK = 20
 _ALONE = 5
+_BY_SOURCE, _BETWEEN_S = 10, 0.1
+"""Single orders of a round for each relay source, and the seconds before each, so that it does not follow a poll."""
 _TURN_S = 120
 
 
@@ -50,6 +53,7 @@ def measure(rounds: int | None, quick: bool) -> dict[str, Any]:
                 alone[name].append(1000 * statistics.median(turns[name](1) for _ in range(_ALONE)))
     figures = {f"{name}_per_s": figure(seen, "sagas/s", 1) for name, seen in rates.items()}
     figures |= {f"{name}_alone_ms": figure(seen, "ms") for name, seen in alone.items()}
+    figures |= compare_sources(rounds, quick)
     peers = {} if quick else PEERS
     figures |= {f"{name}_ratio": figure(ratios(rates[name], rates[peers[name]]), "times as fast", 2) for name in peers}
     pins = dict(line.split("==") for line in (HERE / "peers.txt").read_text().splitlines())
@@ -60,8 +64,30 @@ def measure(rounds: int | None, quick: bool) -> dict[str, Any]:
         "Steps in other services, which would cost DBOS a call or a queue for each.",
         setting={"rounds": rounds, "orders": ORDERS, "dbos": pins["dbos"]},
         figures=figures,
-        goals=[goal(what, figures[f"{name}_ratio"], "at least", limit) for name, (what, limit) in _GOALS.items() if peers],
+        goals=[
+            *(goal(what, figures[f"{name}_ratio"], "at least", limit) for name, (what, limit) in _GOALS.items() if peers),
+            goal("a single saga with a polling relay, against one with wal", figures["poll_over_wal"], "at most", 1.5),
+        ],
     )
+
+
+def compare_sources(rounds: int, quick: bool) -> dict[str, dict[str, Any]]:
+    """Times single orders with a relay that polls, and with one that reads the write-ahead log."""
+    alone: dict[str, list[float]] = {"poll": [], "wal": []}
+    with ExitStack() as stack:
+        turns = {source: stack.enter_context(_contender(f"bothends_{source}")) for source in alone}
+        for turn in turns.values():
+            turn(ORDERS_QUICK)  # warms it up
+        for number in range(rounds):
+            seconds: dict[str, list[float]] = {source: [] for source in alone}
+            for _ in range(1 if quick else _BY_SOURCE):
+                for source in reversed(alone) if number % 2 else alone:
+                    time.sleep(_BETWEEN_S)
+                    seconds[source].append(turns[source](1))
+            for source, seen in seconds.items():
+                alone[source].append(1000 * statistics.median(seen))
+    figures = {f"{source}_alone_ms": figure(seen, "ms") for source, seen in alone.items()}
+    return figures | {"poll_over_wal": figure(ratios(alone["poll"], alone["wal"]), "times as long", 2)}
 
 
 @contextmanager

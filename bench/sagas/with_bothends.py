@@ -1,7 +1,7 @@
 """bothends: the relay, the saga and a consumer for each step, with PostgreSQL as the broker.
 
 ``bothends`` places each order in a transaction of its own, ``bothends_backlog`` all in one. So does ``bothends_tuned``, which
-alone departs from the defaults.
+alone departs from the defaults, as ``bothends_poll`` and ``bothends_wal`` do by naming the relay's source.
 """
 
 from __future__ import annotations
@@ -22,6 +22,8 @@ from bothends import SagaContext, Service, StepFailed, TimedOut, command, event,
 URL, WAY = sys.argv[1:]
 if WAY == "bothends_tuned":
     os.environ["BOTHENDS_TRANSACTION_S"] = "0.5"
+if WAY in ("bothends_poll", "bothends_wal"):
+    os.environ["BOTHENDS_RELAY_SOURCE"] = WAY.removeprefix("bothends_")
 _LOOK_S, _LOOK_ALONE_S = 0.05, 0.005
 
 

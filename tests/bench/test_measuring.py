@@ -90,7 +90,7 @@ FIGURES = {
         "pooled_server_s_per_min",
         "pooled_before_server_s_per_min",
     },
-    "sagas": {"bothends_per_s", "bothends_alone_ms"},
+    "sagas": {"bothends_per_s", "bothends_alone_ms", "poll_alone_ms", "wal_alone_ms", "poll_over_wal"},
     "urgent": {"wait_s", "longest_s"},
     "limits": {
         *("refused_percent", "calls_per_s", "most_running", "slot_free_leases", "others_s", "others_on_kafka_s"),
@@ -198,7 +198,7 @@ GOALS = {
     "enqueue": [1.1, 1.1, 1.08, 1.05],
     "tasks": [],
     "celery_calls": [1.25, 1.25, 50, 200, 1.1, 2, 0.8, 1.1, 1.1, 0.9],
-    "sagas": [],
+    "sagas": [1.5],
     "urgent": [2],
     "limits": [1, 9, 3, 2, 60, 60],
     "failing_key": [0.95, 1.05],
