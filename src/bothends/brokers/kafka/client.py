@@ -65,6 +65,8 @@ CONSUMER: dict[str, Any] = {
 CONSUMER_DEFAULTS: dict[str, Any] = {
     "session.timeout.ms": 6_000,
     "heartbeat.interval.ms": 1_500,
+    # A resumed partition waits until the fetch for the other partitions has returned. librdkafka's 500 ms would make an idle
+    # consumer cheaper, but would cost one busy partition with events of 1 kB about 40 % of its rate.
     "fetch.wait.max.ms": 100,
     "fetch.queue.backoff.ms": 5,
     "queued.max.messages.kbytes": 32_768,

@@ -35,8 +35,9 @@ METADATA_BYTES_MAX = 4096
 _REQUEST_S = 5.0
 _OTHERS_S = 6.0
 _LOOK_AGAIN_S = 0.1
-_BUSY_S, _IDLE_S = 0.05, 1.0
-"""Seconds between two requests for the topics' ids: while records are waiting, and otherwise."""
+_BUSY_S, _IDLE_S, _QUIET_S = 0.05, 1.0, 5.0
+"""Seconds between two requests for the topics' ids: while records are waiting, otherwise, and once the client has reported
+nothing at all for ``_QUIET_S``."""
 _NO_ID = "A" * 22
 """The id of every topic at a broker that gives none, such as Event Hubs or Kafka before 2.8. An upgrade may change that."""
 READER = "bothends-reader"
@@ -127,6 +128,17 @@ class TopicRecreationDetector:
         self._ask = ask
         self._asked: Answers | None = None
         self._asked_at = self._same_at = 0.0
+        self._news_at = 0.0
+
+    @property
+    def is_asking(self) -> bool:
+        """Whether ``anew`` still has to collect an answer, or to repeat a request that has failed."""
+        return self._asked is not None or self.failure is not None
+
+    def note_news(self) -> None:
+        """Records that the client has reported a record, an error or the end of a partition. The recreation of a topic may
+        cause any of these."""
+        self._news_at = time.monotonic()
 
     def learn(self, topics: Sequence[str]) -> dict[str, int]:
         """Waits for the ids of ``topics``, and returns how many partitions each has. Raises KafkaException if the broker does
@@ -140,7 +152,8 @@ class TopicRecreationDetector:
         """Returns the topics that were created again since the last answer, or None while that is not known. ``waiting`` says
         that records wait for the answer; then this waits up to ``timeout_s`` for it."""
         now = time.monotonic()
-        if not self.known or now - self._same_at < (_BUSY_S if waiting else _IDLE_S):
+        every_s = _BUSY_S if waiting else _IDLE_S if self.is_asking or now - self._news_at < _QUIET_S else _QUIET_S
+        if not self.known or now - self._same_at < every_s:
             return []
         if self._asked is None:
             self._asked, self._asked_at = self._ask(list(self.known)), now

@@ -34,6 +34,7 @@ from bothends.brokers.kafka.client import (
 from bothends.brokers.kafka.positions import KafkaGroupOffsetClient, TopicRecreationDetector
 from bothends.brokers.kafka.records import records_of
 from bothends.brokers.log.subscription import STORE_EVERY_S, OffsetSubscription
+from bothends.brokers.resting import RestingSubscription
 from bothends.brokers.time_limit import poll_limit
 from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, BothendsError, ConfigError, PositionLost, PublishError
@@ -45,6 +46,8 @@ _ANSWER_S = 5.0
 _ASK_S, _ASK_EVERY_S = 0.2, 1.0
 _CLIENT_TICK_S = 0.001
 """The client waits whole milliseconds. Asked to wait for less, it returns at once, and a loop around it would spin."""
+_REST_STEP_S = 0.1
+"""No other thread can interrupt the client's poll, so a resting member checks this often whether it is needed."""
 _LEAVE_S, _LEAVE_STEP_S = 1.0, 0.01
 """Seconds for which records stay in the client while all partitions are paused, and the sleep between two polls meanwhile. The
 first is short, because the client's error reports queue up behind the records."""
@@ -94,7 +97,7 @@ def _size_of(messages: list[Message]) -> int:
     return sum(map(len, messages)) + sum(map(len, filter(None, map(Message.key, messages))))
 
 
-class KafkaSubscription(OffsetSubscription):
+class KafkaSubscription(OffsetSubscription, RestingSubscription):
     """Reads topics as one member of a Kafka consumer group. Implements ``contract.Subscription``. With ``at_most_once``, each
     delivery needs a commit first, and deliveries are at least ``commit_every_s`` apart."""
 
@@ -153,6 +156,26 @@ class KafkaSubscription(OffsetSubscription):
     def poll(self, max_records: int, timeout_s: float) -> list[Record]:
         with poll_limit(timeout_s) as deadline:
             return self._poll(max_records, deadline)
+
+    def rest(self, most_s: float, is_needed: Callable[[], bool]) -> bool:
+        """Waits in the client for up to ``most_s``, until a poll has work or ``is_needed()`` is true. Callbacks are called as
+        in a poll. Returns True if nothing has happened for that long, so that the next poll need not wait."""
+        until = time.monotonic() + most_s
+        with poll_limit(_REST_STEP_S):
+            while self._has_nothing_to_do() and not is_needed():
+                if time.monotonic() >= until:
+                    return True
+                try:
+                    self._fetch(1, _REST_STEP_S)
+                except PublishError as error:
+                    self._trouble = self._trouble or error
+        return False
+
+    def _has_nothing_to_do(self) -> bool:
+        # An answer about the topics' ids is collected before a rest. Afterwards it would be too old to confirm new records.
+        if self._buffers or self._paused or self._ends or self._without_position or self._away or self._topics.is_asking:
+            return False
+        return self._trouble is None and not self._due(self._offsets)
 
     def _poll(self, max_records: int, deadline: float) -> list[Record]:
         while True:
@@ -237,14 +260,16 @@ class KafkaSubscription(OffsetSubscription):
         """Lets the client call its callbacks, and moves fetched records into ``_buffers``. Waits for the first record only."""
         if self._without_position:
             self._find_positions()
-        with as_publish_errors(self._url):  # such an error is fatal: this member cannot go on
-            first = self._client.poll(timeout_s)
-            if first is None:
+        try:
+            if (first := self._client.poll(timeout_s)) is None:
                 return
+            self._topics.note_news()
             # Into the buffer before the next call: if that revokes the partition, its buffer must be dropped with this record.
             self._take_over([first])
             if wanted > 1:
                 self._take_over(self._client.consume(wanted - 1, 0))
+        except KafkaException as error:  # such an error is fatal: this member cannot go on
+            raise publish_error(error, self._url) from error
         self._stop_full()
 
     def _take_over(self, messages: list[Message]) -> None:
@@ -503,6 +528,7 @@ class KafkaSubscription(OffsetSubscription):
 
     def _on_error(self, error: KafkaError) -> None:
         LOG.debug("kafka_error", server=self._url, error=error.str())
+        self._topics.note_news()
         if error.code() == KafkaError._ALL_BROKERS_DOWN:
             self._away = True
 

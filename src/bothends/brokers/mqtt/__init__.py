@@ -19,6 +19,7 @@ from paho.mqtt.reasoncodes import ReasonCode
 from bothends.base.config.urls import addresses, mask, parts_of
 from bothends.base.events import queue_of
 from bothends.brokers.contract import DatabaseId, Subscription
+from bothends.brokers.log.group_membership import IdlePollWaker
 from bothends.brokers.log.memberships import GroupMembershipManager
 from bothends.brokers.mqtt.connection import NOT_AUTHORIZED, WINDOW, MqttConnection, MqttConnectionSettings, OutgoingMqttMessage
 from bothends.brokers.mqtt.messages import EncodedMqttMessage, encode
@@ -89,6 +90,7 @@ class _MqttQueueManager(ConsumerQueueManager):
         super().__init__(url, open_server)
         self._open_mqtt, self._lease_s = open_server, lease_s
         self._members = None if store is None else GroupMembershipManager(store)
+        self._waker = IdlePollWaker()
 
     def create(self, group: str, topic: str) -> bool:
         """Creates the consumer's MQTT sessions for a topic, and returns False if they exist. Unlike other brokers, it also does
@@ -103,7 +105,7 @@ class _MqttQueueManager(ConsumerQueueManager):
                 "consumer's database"
             )
         return MqttSubscription(
-            self._open_mqtt(), self._members, group, topics, url=self._url, lease_s=self._lease_s, **options
+            self._open_mqtt(), self._members, self._waker, group, topics, url=self._url, lease_s=self._lease_s, **options
         )
 
 

@@ -5,23 +5,28 @@ import socket
 import threading
 import time
 import uuid
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, cast
 
 from bothends.base.events import queue_of
 from bothends.brokers.contract import Partition, QueueState, StartAt
-from bothends.brokers.log.log import ConsumerGroupMember, Records, TopicMetadata, check_claim
+from bothends.brokers.log.group_membership import IdlePollWaker
+from bothends.brokers.log.log import ConsumerGroupMember, PartitionAssignment, Records, TopicMetadata, check_claim
 from bothends.brokers.log.memberships import GroupMembershipManager
 from bothends.brokers.mqtt.connection import wait_for_any
 from bothends.brokers.mqtt.server import MqttAdmin, MqttSessionReader
 from bothends.brokers.queue.contract import ConsumerQueueId, Reader
 from bothends.brokers.queue.subscription import QueueSubscription
+from bothends.brokers.resting import RestingSubscription
 from bothends.brokers.time_limit import may_begin
 from bothends.errors import Blame, PublishError, StoreUnavailable
 from bothends.telemetry import logs
 
 _AGAIN_S = 0.5
+_REST_S = 0.5
+"""Seconds for which an idle worker sleeps at most. Only a poll sends keep-alives, and shows that the worker is idle to the
+features that check this once a second."""
 _log = logs.get("brokers")
 
 
@@ -70,7 +75,7 @@ class _MqttSocketReadableEvent(threading.Event):
         self._waker.close()
 
 
-class MqttSubscription(QueueSubscription):
+class MqttSubscription(QueueSubscription, RestingSubscription):
     """Reads the MQTT sessions of the partitions that this worker holds in its consumer group. If the worker has not polled for
     ``lease_s``, its membership expires."""
 
@@ -78,6 +83,7 @@ class MqttSubscription(QueueSubscription):
         self,
         server: MqttAdmin,
         members: GroupMembershipManager,
+        waker: IdlePollWaker,
         group: str,
         topics: Sequence[str],
         *,
@@ -91,8 +97,34 @@ class MqttSubscription(QueueSubscription):
         self._member = ConsumerGroupMember(group, f"anonymous-{uuid.uuid4().hex}", self._topics, StartAt())
         self._groups = members.create_membership(at_most_once=False, records=cast(Records, self._counts))
         self._joined, self._lease_s = False, lease_s
+        self._waker = waker
+        self._share: PartitionAssignment | None = None
+        """The assignment that the latest poll has followed. None if that poll had none."""
+
+    def rest(self, most_s: float, is_needed: Callable[[], bool]) -> bool:
+        """Sleeps for up to ``most_s``, until a session has something to read, the assignment changes, or ``is_needed()`` is
+        true. Returns False at once if a poll has work."""
+        share = self._share
+
+        def must_wake_up() -> bool:
+            return is_needed() or self._groups.has_news(share)
+
+        if share is None or not self._reads_all(share) or self._has_messages() or must_wake_up():
+            return False
+        with self._waker.set(must_wake_up, self.wake):
+            self._arrival.wait(min(most_s, _REST_S, self._lease_s / 4))
+        return True
+
+    def _reads_all(self, share: PartitionAssignment) -> bool:
+        return not self._refusals and len(self._counts) == len(self._topics) and self._readers.keys() == share.held.keys()
+
+    def _has_messages(self) -> bool:
+        """Returns whether a partition that is not paused has messages that were read from its socket and not delivered."""
+        readers = cast(dict[Partition, MqttSessionReader], self._readers)
+        return any(reader.connection.arrived for partition, reader in readers.items() if partition not in self._paused)
 
     def _wanted(self) -> list[Partition]:
+        self._share = None
         for topic in self._topics:
             if topic not in self._counts and time.monotonic() >= self._count_at_s.get(topic, 0.0) and may_begin():
                 self._count(topic)
@@ -103,7 +135,7 @@ class MqttSubscription(QueueSubscription):
             self._groups.join(self._member)
             self._joined = True
         try:
-            share = self._groups.beat(self._member, ())
+            share = self._share = self._groups.beat(self._member, ())
             held = {partition for partition in share.held if partition.number < self._counts[partition.topic]}
             surplus = share.surplus
         # The heartbeat thread reports this. Other workers may have the partitions by now.

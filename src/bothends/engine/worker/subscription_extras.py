@@ -7,6 +7,7 @@ from bothends.brokers.contract import Subscription
 from bothends.brokers.log.group_membership import GroupMembership
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.brokers.queue.subscription import QueueSubscription
+from bothends.brokers.resting import RestingSubscription
 from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.engine.worker.in_flight_lock import InFlightTrackerLock
 from bothends.engine.worker.stall_detector import StallDetector
@@ -14,7 +15,8 @@ from bothends.message import Record, RecordPosition
 
 
 class SubscriptionExtraMethods:
-    """The optional abilities of a broker subscription. This class is for one that has none, such as Kafka's."""
+    """The optional abilities of a broker subscription. This class is for one that is neither a log nor a queue, such as
+    Kafka's."""
 
     membership: GroupMembership | None = None
     """Set if the consumer group is kept in the database, where a worker can report its load."""
@@ -23,9 +25,13 @@ class SubscriptionExtraMethods:
     wake: Callable[[], None] | None = None
     """Ends a poll that is waiting."""
 
-    def rest(self, most_s: float, is_needed: Callable[[], bool]) -> bool:
-        """Sleeps after a poll until there may be work, or ``is_needed()``. Returns False if it cannot."""
-        return False
+    def __init__(self, subscription: object = None) -> None:
+        self._resting = subscription if isinstance(subscription, RestingSubscription) else None
+
+    def rest(self, most_s: float, is_needed: Callable[[], bool], *, is_idle: bool) -> bool:
+        """Sleeps after a poll until there may be work, or ``is_needed()``. Returns True if the next poll need not wait.
+        ``is_idle`` says that no record is in flight and no retry runs."""
+        return is_idle and self._resting is not None and self._resting.rest(most_s, is_needed)
 
     def must_spare_keys(self) -> bool:
         """Returns whether the next poll should fetch only as many records as one thread can handle."""
@@ -52,15 +58,17 @@ class SubscriptionExtraMethods:
 
 class _LogSubscriptionExtras(SubscriptionExtraMethods):
     def __init__(self, subscription: LogSubscription) -> None:
+        super().__init__(subscription)
         self._subscription = self.shareable = subscription
         self.membership = subscription.membership
 
-    def rest(self, most_s: float, is_needed: Callable[[], bool]) -> bool:
+    def rest(self, most_s: float, is_needed: Callable[[], bool], *, is_idle: bool) -> bool:
         return self._subscription.rest(most_s, is_needed)
 
 
 class _QueueSubscriptionExtras(SubscriptionExtraMethods):
     def __init__(self, subscription: QueueSubscription) -> None:
+        super().__init__(subscription)
         self._subscription = subscription
         self.wake = subscription.wake
 
@@ -95,4 +103,6 @@ class _QueueSubscriptionExtras(SubscriptionExtraMethods):
 def extras_of(subscription: Subscription) -> SubscriptionExtraMethods:
     if isinstance(subscription, LogSubscription):
         return _LogSubscriptionExtras(subscription)
-    return _QueueSubscriptionExtras(subscription) if isinstance(subscription, QueueSubscription) else SubscriptionExtraMethods()
+    if isinstance(subscription, QueueSubscription):
+        return _QueueSubscriptionExtras(subscription)
+    return SubscriptionExtraMethods(subscription)

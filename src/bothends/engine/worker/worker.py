@@ -237,7 +237,8 @@ class Worker:
                     yield partial(self.host.get_reader(poller).add, self, subscription)
                     has_slept = True
                 else:
-                    has_slept = self._extras.rest(_IDLE_SLEEP_S, self._must_wake_up)
+                    with stopping_when(self._is_stopping):
+                        has_slept = self._extras.rest(_IDLE_SLEEP_S, self._must_wake_up, is_idle=self._in_flight.is_idle())
             stop_timeout_s -= self._finish_taken_queue_messages(stop_timeout_s)
         except Exception:
             self._maintenance.stall_detector.note_worker_failed()
@@ -475,9 +476,10 @@ class Worker:
             on_wake()
 
     def _must_wake_up(self) -> bool:
-        """Returns whether the sleeping poll thread must wake up: to stop, to poll, or to acknowledge. Called regularly during
-        the sleep."""
-        return not self._count_loop_and_continue() or self.needs_poll or self._in_flight.has_settled()
+        """Returns whether the sleeping poll thread must wake up: to stop, to poll, to acknowledge, or to raise the error of
+        another thread. Called regularly during the sleep."""
+        has_work = self.needs_poll or self._in_flight.has_settled() or self._shared.error is not None
+        return not self._count_loop_and_continue() or has_work
 
     def _note_idle(self) -> None:
         """Records an empty poll. It counts as progress if nothing is running either. A worker without partitions proves nothing
