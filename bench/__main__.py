@@ -31,6 +31,7 @@ NAMES = (
     "celery_calls",
     "sagas",
     "footprint",
+    "idle",
     "waiting",
     "rolling",
     "worker",
@@ -54,7 +55,7 @@ NAMES = (
     "check",
     "scale",
 )
-_COMPARING = ("worker", "brokers", "baseline", "deliveries", "celery_calls")
+_COMPARING = ("worker", "brokers", "baseline", "deliveries", "celery_calls", "idle")
 RESULTS = Path(__file__).parent / "results"
 PAGE = Path(__file__).parents[1] / "docs" / "benchmarks.md"
 ROUNDS_MAX = 1000
@@ -129,7 +130,7 @@ def main(arguments: list[str] | None = None) -> int:
     if only and options.names not in (["peers"], ["brokers"]):
         parser.error("--only goes with the one name peers, or brokers")
     if options.against and options.names not in [[name] for name in _COMPARING]:
-        parser.error("--against goes with the one name worker, brokers, baseline, deliveries or celery_calls")
+        parser.error("--against goes with the one name worker, brokers, baseline, deliveries, celery_calls or idle")
     names = [] if options.page else options.names or NAMES
     kept = not (options.quick or only or options.against)
     results: dict[str, dict[str, Any] | None] = {}

@@ -91,6 +91,7 @@ FIGURES = {
         "pooled_before_server_s_per_min",
     },
     "sagas": {"bothends_per_s", "bothends_alone_ms", "poll_alone_ms", "wal_alone_ms", "poll_over_wal"},
+    "idle": {"hot_per_s", *(f"{broker}_{what}" for broker in ("kafka", "mqtt") for what in ("cpu_ms", "switches"))},
     "urgent": {"wait_s", "longest_s"},
     "limits": {
         *("refused_percent", "calls_per_s", "most_running", "slot_free_leases", "others_s", "others_on_kafka_s"),
@@ -199,6 +200,7 @@ GOALS = {
     "tasks": [],
     "celery_calls": [1.25, 1.25, 50, 200, 1.1, 2, 0.8, 1.1, 1.1, 0.9],
     "sagas": [1.5],
+    "idle": [],
     "urgent": [2],
     "limits": [1, 9, 3, 2, 60, 60],
     "failing_key": [0.95, 1.05],
@@ -229,6 +231,7 @@ SMALLER: dict[str, dict[str, Any]] = {
     "enqueue": {"ROUNDS_QUICK": 1, "ROUND": 2, "WARM_ROUNDS": 0},
     "tasks": {},
     "sagas": {},
+    "idle": {},
     "urgent": {"BACKLOG_QUICK": 100},
     "limits": {},
     "celery_calls": {"COMMIT": "HEAD"},
