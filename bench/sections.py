@@ -203,6 +203,8 @@ default with default settings, and tuned with tuned settings, within each round.
 | bothends | one by one | {bothends_per_s:spread} | – | {bothends_alone_ms} |
 | bothends | all in one transaction | {bothends_backlog_per_s:spread} | – | {bothends_backlog_alone_ms} |
 | bothends, tuned | all in one transaction | {bothends_tuned_per_s:spread} | – | {bothends_tuned_alone_ms} |
+| bothends, `relay_source=wal` | singly, after a pause | – | – | {wal_alone_ms} |
+| bothends, `relay_source=poll` | singly, after a pause | – | – | {poll_alone_ms}, or {poll_over_wal} times as long |
 | DBOS {dbos} | one by one | {dbos_per_s:spread} | {bothends_ratio} and {bothends_backlog_ratio} | {dbos_alone_ms} |
 | DBOS, tuned | one by one | {dbos_tuned_per_s:spread} | {bothends_tuned_ratio} | {dbos_tuned_alone_ms} |
 | DBOS, tuned, with steps that a crash can repeat | one by one | {dbos_steps_per_s:spread} | – | {dbos_steps_alone_ms} |
@@ -328,6 +330,21 @@ of up to eight connections.
             "relay_poll": "a relay that polls",
         }.items()
     ),
+    "idle": """\
+## Idle consumers on Kafka and MQTT
+
+One worker has {consumers} consumers, which have handled one message each and are then idle. The figures include all of the
+worker's processes and threads, but not the broker or the database.
+
+| Broker | Processor time, ms per second | Context switches per second |
+|---|---|---|
+| Kafka | {kafka_cpu_ms:spread} | {kafka_switches} |
+| MQTT | {mqtt_cpu_ms:spread} | {mqtt_switches} |
+
+A [longer fetch wait](reference/kafka.md#idle-consumers) makes idle Kafka consumers cheaper, but slows down a single busy
+partition. With the default settings, a batch handler reads {hot_per_s:spread} events of 1 kB per second from one of a
+topic's four partitions.
+""",
     "waiting": """\
 ## Handlers that wait
 
