@@ -23,6 +23,7 @@ from functools import partial
 from bothends.base.events import queue_of
 from bothends.base.registry import ConfluentRegistryClient
 from bothends.base.system.processes import this_process
+from bothends.base.system.wakeup import RelayNotifier, database_of
 from bothends.base.versions import chain
 from bothends.brokers.contract import Broker, Partition, StartAt, Subscription, SupportsPerTopicBalancing, queues_for
 from bothends.brokers.log.broker import RecordsBroker
@@ -89,7 +90,8 @@ class Worker:
     Workers with the same ``joint_start`` start together, and must have the same store and broker.
 
     For ``timed`` see ``BatchSizer``, for ``retire_process`` see ``AbandonedThreadWatcher``, and for ``succeeds`` see
-    ``note_start``. ``features`` is the module ``features/wiring.py``.
+    ``note_start``. ``runtime_dir`` has the sockets of the relays that a handler's commit wakes. ``features`` is the module
+    ``features/wiring.py``.
     """
 
     loop_count = 0
@@ -138,6 +140,7 @@ class Worker:
         host: WorkerHost | None = None,
         succeeds: bool = False,
         joint_start: JointStart | None = None,
+        runtime_dir: str | None = None,
     ) -> None:
         self._is_retiring = False
         self._has_stop_timeout_begun = False
@@ -155,6 +158,7 @@ class Worker:
         self._retire_process = retire_process
         self.by_message = by_message
         self._start = StartingWorker(store, self.group, joint_start)
+        self._relays = RelayNotifier(database_of(store.url, store.schema), runtime_dir)
         self._register = partial(
             register,
             prefix=prefix,
@@ -241,7 +245,8 @@ class Worker:
                     yield partial(self.host.get_reader(poller).add, self, subscription)
                     has_slept = True
                 else:
-                    has_slept = self._extras.rest(_IDLE_SLEEP_S, self._must_wake_up)
+                    with stopping_when(self._is_stopping):
+                        has_slept = self._extras.rest(_IDLE_SLEEP_S, self._must_wake_up, is_idle=self._in_flight.is_idle())
             stop_timeout_s -= self._finish_taken_queue_messages(stop_timeout_s)
         except Exception:
             self._maintenance.stall_detector.note_worker_failed()
@@ -348,6 +353,7 @@ class Worker:
             recovered=registration.recovered,
             former_types=registration.former_types,
             pause_reader=pause_reader,
+            wake_relays=self._relays.notify,
         )
         check_middleware(config)
         self._registration = registration
@@ -489,9 +495,10 @@ class Worker:
             on_wake()
 
     def _must_wake_up(self) -> bool:
-        """Returns whether the sleeping poll thread must wake up: to stop, to poll, or to acknowledge. Called regularly during
-        the sleep."""
-        return not self._count_loop_and_continue() or self.needs_poll or self._in_flight.has_settled()
+        """Returns whether the sleeping poll thread must wake up: to stop, to poll, to acknowledge, or to raise the error of
+        another thread. Called regularly during the sleep."""
+        has_work = self.needs_poll or self._in_flight.has_settled() or self._shared.error is not None
+        return not self._count_loop_and_continue() or has_work
 
     def _note_idle(self) -> None:
         """Records an empty poll. It counts as progress if nothing is running either. A worker without partitions proves nothing
