@@ -9,5 +9,6 @@ class RestingSubscription(ABC):
 
     @abstractmethod
     def rest(self, most_s: float, is_needed: Callable[[], bool]) -> bool:
-        """Waits for up to ``most_s``, until a poll may have work or ``is_needed()`` is true. That function is called ten times
-        a second, on any thread. Returns True if the next poll need not wait. Errors of the broker are left to that poll."""
+        """Waits for up to ``most_s``, until a poll may have work or ``is_needed()`` is true. That function is called several
+        times a second, on any thread. Returns True if the next poll need not wait. Errors of the broker are left to that poll.
+        """

@@ -46,8 +46,9 @@ _ANSWER_S = 5.0
 _ASK_S, _ASK_EVERY_S = 0.2, 1.0
 _CLIENT_TICK_S = 0.001
 """The client waits whole milliseconds. Asked to wait for less, it returns at once, and a loop around it would spin."""
-_REST_STEP_S = 0.1
-"""No other thread can interrupt the client's poll, so a resting member checks this often whether it is needed."""
+_REST_STEP_S = 0.25
+"""No other thread can interrupt the client's poll, so a resting member checks this often whether it is needed. A stop
+may wait for that long, but a new record does not."""
 _LEAVE_S, _LEAVE_STEP_S = 1.0, 0.01
 """Seconds for which records stay in the client while all partitions are paused, and the sleep between two polls meanwhile. The
 first is short, because the client's error reports queue up behind the records."""
