@@ -17,6 +17,7 @@ from bothends.brokers.contract import DatabaseId, Outgoing
 from bothends.engine.worker import Worker, joint_start
 from bothends.errors import ConfigError
 from bothends.features import wiring
+from bothends.message import RecordPosition
 from bothends.runtime.assembly import RelayAndWorkerBuilder
 from bothends.runtime.probes import LOOKS, HealthProbes
 from bothends.runtime.threads import ComponentThreadGroup
@@ -303,6 +304,38 @@ def test_the_status_gives_each_consumer_its_own_lag(network: WatchedNetwork) -> 
             broker.grouped(open_store(network.url)).set_position(f"shop.c{number}", (TOPIC, partition, number))
     lags = {consumer["consumer"]: consumer["lag"] for consumer in read_status(network, service)[1]}
     assert lags == {"shop.c0": 5, "shop.c1": 4, "shop.c2": 3}
+
+
+def append_old_records(url: str, monkeypatch: pytest.MonkeyPatch, count: int) -> None:
+    """Appends records to both partitions. They count as old at once."""
+    monkeypatch.setattr("bothends.admin.lag.OLD_S", -1.0)
+    with closing(open_broker(url)) as broker, closing(broker.open_records()) as records:
+        assert records.append([Outgoing(TOPIC, None, b"{}", [])] * 2 * count, HANG_S) == {}
+
+
+def test_a_backlog_costs_the_status_no_round_trip_for_a_further_consumer(
+    network: WatchedNetwork, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    small, large = shop(network.url, FEW, "small"), shop(network.url, MANY, "large")
+    assert start(small) == start(large) == {}
+    append_old_records(network.url, monkeypatch, MANY)
+    with closing(open_broker(network.url)) as broker:
+        for number in range(MANY):
+            broker.grouped(open_store(network.url)).set_position(f"large.c{number}", (TOPIC, 0, number))
+    (few, _), (many, consumers) = read_status(network, small), read_status(network, large)
+    assert many == few
+    assert all(any(wait["place"] == "broker" for wait in consumer["waits"]) for consumer in consumers)
+
+
+def test_first_records_are_those_that_read_finds(network: WatchedNetwork, monkeypatch: pytest.MonkeyPatch) -> None:
+    append_old_records(network.url, monkeypatch, 3)
+    existing = [RecordPosition(TOPIC, number, offset) for number in (1, 0) for offset in (2, 0)]
+    absent = [RecordPosition(TOPIC, 0, 3), RecordPosition(TOPIC, 2, 0), RecordPosition("missing", 0, 0)]
+    with closing(open_broker(network.url)) as broker:
+        assert broker.first_records([]) == broker.first_records(absent[:1]) == {}
+        assert broker.first_records(absent + existing) == {
+            at: broker.read(TOPIC, partition=at.partition, offset=at.offset, max_records=1)[0] for at in existing
+        }
 
 
 @pytest.mark.needs("pgbouncer")

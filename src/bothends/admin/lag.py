@@ -13,13 +13,14 @@ from bothends.admin.health import unreachable
 from bothends.admin.status_types import ConsumerStatus
 from bothends.base.codecs.requests import deadline_after_s
 from bothends.base.events import queue_of
-from bothends.brokers.contract import Broker, Lag, ReportsManyLags, queues_for
+from bothends.brokers.contract import Broker, Lag, ReadsManyRecords, ReportsManyLags, queues_for
 from bothends.core import consequences
 from bothends.core.capacity import drain_s
 from bothends.core.display import amount, rounded
 from bothends.engine.repairs.audit import consumer_row
 from bothends.engine.repairs.topic_records import has_unread
 from bothends.errors import BothendsError, PositionLost, PublishError
+from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
 from bothends.stores import fetched_ages
 from bothends.stores.consumers import SEEN_MAX, STALLED_S, band_readers_are_gone, by_name, recorded
@@ -35,21 +36,46 @@ and at least so many."""
 
 
 class BrokerReading:
-    """Asks a broker for the lag of a service's consumers and for the state of their topics, with as few requests as it can.
-    It serves one reading of the status."""
+    """Asks a broker for the lag of a service's consumers, their next records and the state of their topics, with as few
+    requests as it can. It serves one reading of the status."""
 
     def __init__(self, broker: Broker, consumers: Sequence[ConsumerStatus]) -> None:
         self.broker = broker
         self.topic = cache(broker.topic)
+        self.window = cache(broker.window)
         self._lags: dict[str, list[Lag]] = {}
+        self._times: dict[RecordPosition, tuple[float, float | None] | None] = {}
+        """The result of ``_times_of`` for the first record from each position on."""
         wanted = {consumer["group"]: consumer["topics"] for consumer in consumers if consumer["topics"]}
         if len(wanted) > 1 and isinstance(broker, ReportsManyLags):
             with suppress(BothendsError):  # ``lag`` then finds the consumers that the error concerns
                 self._lags = broker.lags(wanted)
+        if isinstance(broker, ReadsManyRecords):
+            positions = sorted({position for partitions in self._lags.values() for position in _next_positions(partitions)})
+            with suppress(BothendsError):  # ``age`` then finds the records that the error concerns
+                self._times = {position: _times_of(record) for position, record in broker.first_records(positions).items()}
 
     def lag(self, consumer: ConsumerStatus) -> list[Lag]:
         group = consumer["group"]
         return self._lags.pop(group) if group in self._lags else self.broker.lag(group, consumer["topics"])
+
+    def age(self, position: RecordPosition) -> MessageAge | None:
+        """Returns the age of the first record from ``position`` on, or None if there is none, or it has no time."""
+        if position not in self._times:
+            records = self.broker.read(position.topic, partition=position.partition, offset=position.offset, max_records=1)
+            if not records:
+                return None
+            self._times[position] = _times_of(records[0])
+        if (times := self._times[position]) is None:
+            return None
+        sent_s, deadline_s = times
+        return MessageAge(position.topic, max(0.0, time.time() - sent_s), deadline_s)
+
+
+def _times_of(record: Record) -> tuple[float, float | None] | None:
+    """Returns when the record was sent, and how many seconds later its deadline is. Returns None if it has no time."""
+    sent_s = record.timestamp_ms / 1000
+    return (sent_s, deadline_after_s(record.headers, sent_s)) if sent_s > 0 else None
 
 
 def add_from_broker(
@@ -115,7 +141,7 @@ def _add_bands(
 
 
 def _add_lag(consumer: ConsumerStatus, reading: BrokerReading, unknown: list[HealthProblem], patience_s: float) -> None:
-    name, broker = consumer["consumer"], reading.broker
+    name = consumer["consumer"]
     started = consumer["worker_seen_age_s"] is not None
     try:
         partitions = reading.lag(consumer)
@@ -147,24 +173,24 @@ def _add_lag(consumer: ConsumerStatus, reading: BrokerReading, unknown: list[Hea
     # How many workers can share the lag: a partition has one reader, a queue any number.
     consumer["lag_shares"] = sum(min(1, lag) if queue_of(topic) is None else lag for topic, lag in lags)
     try:
-        ages = _read_ages(broker, partitions)
+        ages = _read_ages(reading, partitions)
         oldest_s = max((age.age_s for age in ages), default=0.0)
         has_ages = not any(map(queue_of, consumer["topics"]))
         waits.add_at_broker(consumer, ages, is_known=not consumer["lag"] or bool(ages))
         _add_stall(consumer, patience_s, oldest_s, has_ages=has_ages)
-        consumer["troubles"] += map(troubles.as_json, _expiring_topics(broker, ages))
+        consumer["troubles"] += map(troubles.as_json, _expiring_topics(reading, ages))
         # The messages in slow handlers are lag too, which stays the same although the consumer keeps up.
         is_behind = any(wait["place"] == "broker" and wait["age_s"] > OLD_S for wait in consumer["waits"])
-        _add_drain_time(consumer, _arrivals_per_s(broker, partitions, _rate_of(consumer)) if is_behind else 0.0)
+        _add_drain_time(consumer, _arrivals_per_s(reading, partitions, _rate_of(consumer)) if is_behind else 0.0)
     except (PublishError, PositionLost) as error:
         unknown.append(unreachable(name, f"the consumer's next record cannot be read: {error}"))
 
 
-def _expiring_topics(broker: Broker, ages: Sequence[MessageAge]) -> Iterator[HealthProblem]:
+def _expiring_topics(reading: BrokerReading, ages: Sequence[MessageAge]) -> Iterator[HealthProblem]:
     """Finds the topics whose next unread record has used half of its retention. Raises PublishError."""
     for topic in sorted({age.topic for age in ages if age.age_s > OLD_S}):
         age_s = max(age.age_s for age in ages if age.topic == topic)
-        window = broker.window(topic)
+        window = reading.window(topic)
         if trouble := backlog_old(f"topic {topic}", age_s, window.keep_s or window.segment_s or None):
             yield trouble
 
@@ -192,7 +218,7 @@ def _add_drain_time(consumer: ConsumerStatus, arrivals_per_s: float) -> None:
         consumer["drain_s"] = drain_s(consumer["lag"], arrivals_per_s, _rate_of(consumer))
 
 
-def _arrivals_per_s(broker: Broker, partitions: Sequence[Lag], handled_per_s: float) -> float:
+def _arrivals_per_s(reading: BrokerReading, partitions: Sequence[Lag], handled_per_s: float) -> float:
     """Estimates how many records arrive per second, from the age of the newest ones in the partitions with the most lag. After
     a burst, the estimate falls as these records age. Returns 0 if the backlog is too short to tell. Raises PublishError and
     PositionLost."""
@@ -203,7 +229,7 @@ def _arrivals_per_s(broker: Broker, partitions: Sequence[Lag], handled_per_s: fl
     for partition in _furthest_behind(partitions):
         share = partition.unread / lag
         count = max(_ARRIVALS_MIN, math.ceil(handled_per_s * _ARRIVALS_S * share))
-        if count <= partition.unread and (age := _read_age(broker, partition, partition.back(partition.high, count))):
+        if count <= partition.unread and (age := reading.age(_position_in(partition, partition.back(partition.high, count)))):
             expected += count / share
             seconds += age.age_s
     return expected / max(seconds, 0.001)
@@ -249,14 +275,17 @@ def _describe_missing_partitions(reading: BrokerReading, topic: str, partitions:
     )
 
 
-def _read_ages(broker: Broker, partitions: Sequence[Lag]) -> list[MessageAge]:
+def _read_ages(reading: BrokerReading, partitions: Sequence[Lag]) -> list[MessageAge]:
     """Returns the age of the next unread record in each topic's partitions with the most lag. The lag alone does not show a
     delay: it may be a record that has just arrived, or the marker of a Kafka transaction."""
+    return [age for position in _next_positions(partitions) if (age := reading.age(position)) is not None]
+
+
+def _next_positions(partitions: Sequence[Lag]) -> list[RecordPosition]:
     return [
-        age
+        _position_in(partition, max(partition.position, partition.low))
         for topic in sorted({partition.topic for partition in partitions})
         for partition in _furthest_behind([partition for partition in partitions if partition.topic == topic])
-        if (age := _read_age(broker, partition, max(partition.position, partition.low))) is not None
     ]
 
 
@@ -266,12 +295,8 @@ def _furthest_behind(partitions: Sequence[Lag]) -> list[Lag]:
     return sorted(behind, key=lambda partition: (-partition.unread, partition.topic, partition.partition))[:_LOOKED_MAX]
 
 
-def _read_age(broker: Broker, partition: Lag, offset: int) -> MessageAge | None:
-    """Returns the age of the first record from ``offset`` on, or None if there is none, or it has no time."""
-    for record in broker.read(partition.topic, partition=partition.partition, offset=offset, max_records=1):
-        if (sent_s := record.timestamp_ms / 1000) > 0:
-            return MessageAge(partition.topic, max(0.0, time.time() - sent_s), deadline_after_s(record.headers, sent_s))
-    return None
+def _position_in(partition: Lag, offset: int) -> RecordPosition:
+    return RecordPosition(partition.topic, partition.partition, offset)
 
 
 def abandoned(brokers: list[Broker], declared: set[str], unknown: list[HealthProblem]) -> dict[str, int]:

@@ -367,6 +367,16 @@ class ReportsManyLags(Protocol):
 
 
 @runtime_checkable
+class ReadsManyRecords(Protocol):
+    """A broker that can read from many partitions with one request."""
+
+    def first_records(self, positions: Sequence[RecordPosition]) -> dict[RecordPosition, Record]:
+        """Returns the first record that ``Broker.read`` finds from each position on. May leave out any position, and does so if
+        ``read`` would find none. Raises PublishError and PositionLost."""
+        ...
+
+
+@runtime_checkable
 class ExpiresRecordsOnRequest(Protocol):
     """A broker that has no process of its own to remove old records. Each purge calls its ``expire`` instead."""
 

@@ -26,7 +26,7 @@ from bothends.brokers.time_limit import time_left
 from bothends.core.retention import TopicRetention
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError, PositionLost, PublishError
-from bothends.message import Headers, Record, position_of
+from bothends.message import Headers, Record, RecordPosition, position_of
 from bothends.stores import open_store
 from bothends.stores.log_tables import (
     LEAP_MIN,
@@ -275,6 +275,15 @@ class DatabaseRecordLog:
                 pages[place] = None
         return pages
 
+    def first_records(self, positions: Sequence[RecordPosition]) -> dict[RecordPosition, Record]:
+        with self._lent() as tables:
+            pages = tables.pages([(*position, 1) for position in positions])
+        return {
+            position: record
+            for position, page in zip(positions, pages, strict=False)
+            for record in _page_of(Partition(*position[:2]), position.offset, None, page, has_rows=True).records
+        }
+
     def is_watching(self) -> bool:
         return self._listener.error is None
 
@@ -399,8 +408,8 @@ def _contiguous_rows(
 
 
 class DatabaseBroker(RecordsBroker):
-    """A broker that keeps its topics in PostgreSQL. Implements ``Broker``, ``ExpiresRecordsOnRequest``, ``ReportsManyLags``
-    and ``BrokerWithFailoverCheck``. The module's docstring describes the URL.
+    """A broker that keeps its topics in PostgreSQL. Implements ``Broker``, ``ExpiresRecordsOnRequest``, ``ReportsManyLags``,
+    ``ReadsManyRecords`` and ``BrokerWithFailoverCheck``. The module's docstring describes the URL.
 
     All users of one broker object, and of the copies that ``grouped`` returns, share its listener, its read connections and its
     poller.
@@ -473,6 +482,10 @@ class DatabaseBroker(RecordsBroker):
         members = self._members()
         stored = members.connection.run(read_together(self._store.admin, list(map(members.rows.positions, groups))))
         return {(group, row.log, row.number): row.position for group, rows in zip(groups, stored, strict=True) for row in rows}
+
+    def first_records(self, positions: Sequence[RecordPosition]) -> dict[RecordPosition, Record]:
+        with self._using:
+            return cast(DatabaseRecordLog, self._records).first_records(positions) if positions else {}
 
     def expire(self, keep_going: Callable[[], bool]) -> None:
         with closing(self.open_records()) as records:
