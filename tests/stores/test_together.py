@@ -1,6 +1,7 @@
 """Step functions that run together get the same results as alone."""
 
-from collections.abc import Iterator
+import sqlite3
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from functools import partial
 
@@ -10,7 +11,7 @@ import pytest
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Sql, SqlResult, Steps, drive, run
-from bothends.stores.together import execute_all, read_together, run_together
+from bothends.stores.together import execute_all, read_together, run_outside_transaction, run_together
 
 SERVERS = [
     pytest.param("postgresql", marks=pytest.mark.needs("postgresql")),
@@ -68,6 +69,37 @@ def test_only_a_combined_query_runs_without_jit(opened: Opened) -> None:
 def add(number: int) -> Steps[tuple[int, int]]:
     added = yield Sql("insert into numbers values (:number) returning n", {"number": number})
     return added.rows[0][0], (yield Sql("select count(*) from numbers")).rows[0][0]
+
+
+@pytest.mark.parametrize("opened", ["sqlite", *SERVERS], indirect=True)
+def test_outside_a_transaction_the_writes_of_a_round_are_committed_together(opened: Opened) -> None:
+    store, connection = opened
+    assert run_outside_transaction(store.admin, [add(5), add(6)], connection) == [(5, 6), (6, 6)]
+    with pytest.raises((psycopg.errors.UniqueViolation, sqlite3.IntegrityError)):
+        run_outside_transaction(store.admin, [add(7), add(7)], connection)
+    assert not connection.in_transaction()
+    assert connection.execute(Sql("select count(*) from numbers")).rows == [(6,)]
+
+
+@pytest.mark.parametrize("opened", SERVERS, indirect=True)
+def test_the_first_statements_apply_only_to_the_writes(opened: Opened) -> None:
+    def settings() -> Steps[list[str]]:
+        written = yield Sql("delete from numbers returning current_setting('lock_timeout')")
+        return [written.rows[0][0], (yield Sql("select current_setting('lock_timeout')")).rows[0][0]]
+
+    store, connection = opened
+    [(usual,)] = connection.execute(Sql("show lock_timeout")).rows
+    first = list(store.admin.give_way(7.0, 60.0))
+    assert run_outside_transaction(store.admin, [settings()], connection, first=first) == [["7s", usual]]
+
+
+@pytest.mark.needs("pgbouncer")
+def test_writes_behind_a_pooler_override_the_databases_isolation_level(pg_database: str, pooled: Callable[..., str]) -> None:
+    with psycopg.connect(pg_database, autocommit=True) as direct:
+        direct.execute(f"alter database {direct.info.dbname} set default_transaction_isolation = serializable".encode())
+    with closing(open_store(pooled(pg_database, size=1)).connect()) as connection:
+        [result] = execute_all([Sql("select current_setting('transaction_isolation')")], connection)
+    assert result.rows == [("read committed",)]
 
 
 @pytest.mark.parametrize("opened", SERVERS, indirect=True)

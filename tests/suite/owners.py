@@ -24,7 +24,7 @@ _CLASSES = {
     "bothends.stores.postgresql.connection": ("PostgresqlConnection", "PostgresqlAsyncConnection"),
 }
 _HOST = "bothends.engine.worker.host_connections"
-_LENDERS = ("BackgroundConnectionPool.leave", "GroupDatabaseConnection.run", "GroupDatabaseConnection.close")
+_LENDERS = ("BackgroundConnectionPool.leave", "GroupDatabaseConnection._use", "GroupDatabaseConnection.close")
 """These use a connection under a lock."""
 _BORROWER = "bothends.engine.worker.connection_borrower"
 _ATTRIBUTES = ("driver", "_executor", "_cursor", "_closed")

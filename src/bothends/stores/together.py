@@ -7,8 +7,9 @@ may depend on what another one writes. The first error ends them all, and a data
 from collections.abc import Callable, Generator, Sequence
 from typing import Protocol, runtime_checkable
 
+from bothends.stores.connection import Connection
 from bothends.stores.dialect import SqlBuilder
-from bothends.stores.steps import CombinedQuery, Sql, SqlExecutor, SqlResult, Steps, drive, prefixed
+from bothends.stores.steps import CombinedQuery, Sql, SqlExecutor, SqlResult, Steps, drive, prefixed, run
 
 _COMBINED_MAX = 100
 """The most queries in one statement."""
@@ -20,15 +21,24 @@ class BatchExecutor(SqlExecutor, Protocol):
 
     def execute_all(self, statements: Sequence[Sql], /) -> list[SqlResult]:
         """Executes the statements in order, and returns their results. Raises the first error; the later statements have not
-        run then. Must be called in a transaction."""
+        run then. Outside a transaction, the statements form one of their own."""
         ...
 
 
-def execute_all(statements: Sequence[Sql], executor: SqlExecutor) -> list[SqlResult]:
-    """Executes statements in the caller's transaction, in one round trip if the executor can."""
+def execute_all(statements: Sequence[Sql], executor: Connection) -> list[SqlResult]:
+    """Executes statements in the caller's transaction, or else in one of their own. Takes one round trip if the executor
+    can."""
     if isinstance(executor, BatchExecutor):
         return executor.execute_all(statements)
-    return [executor.execute(statement) for statement in statements]
+    if executor.in_transaction():
+        return [executor.execute(statement) for statement in statements]
+    try:
+        executor.begin()
+        results = [executor.execute(statement) for statement in statements]
+        executor.commit()
+        return results
+    finally:
+        executor.rollback()
 
 
 def run_together[T](functions: Sequence[Steps[T]], send: Callable[[Sequence[Sql]], list[SqlResult]]) -> list[T]:
@@ -41,6 +51,25 @@ def run_together[T](functions: Sequence[Steps[T]], send: Callable[[Sequence[Sql]
         return [results[place] for place in places]
 
     return drive(_in_rounds(functions), send_distinct)
+
+
+def run_outside_transaction[T](
+    texts: SqlBuilder, functions: Sequence[Steps[T]], executor: Connection, *, first: Sequence[Sql] = ()
+) -> list[T]:
+    """Runs step functions that expect each statement to be committed at once, and returns their values. The writes of a round
+    are one transaction, which begins with ``first`` and ends within its round trip. The queries stay outside of it, because a
+    transaction would show all of them the database's sessions as the first one has seen them."""
+
+    def send(statements: list[Sql]) -> list[SqlResult]:
+        queries = {place: statement for place, statement in enumerate(statements) if statement.text.startswith("select")}
+        writes = {place: statement for place, statement in enumerate(statements) if place not in queries}
+        # Read first, so that no query fails between a commit and the moment when its function learns of it.
+        results = dict(zip(queries, run(read_all(texts, list(queries.values())), executor), strict=True))
+        if writes:
+            results.update(zip(writes, execute_all([*first, *writes.values()], executor)[len(first) :], strict=True))
+        return [results[place] for place in range(len(statements))]
+
+    return drive(_in_rounds(functions), send)
 
 
 def read_together[T](texts: SqlBuilder, functions: Sequence[Steps[T]]) -> Steps[list[T]]:

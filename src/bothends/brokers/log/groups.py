@@ -3,7 +3,7 @@
 import threading
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Container, Sequence
+from collections.abc import Callable, Container, Sequence
 
 from bothends.base.config.urls import mask
 from bothends.brokers.contract import DatabaseId, Partition, StartAt
@@ -24,6 +24,7 @@ from bothends.stores.connection import Connection
 from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.groups import BrokerTopicInfo, GroupPartitionOffset, GroupRows, MemberPartitions
 from bothends.stores.steps import Steps, run
+from bothends.stores.together import run_outside_transaction
 
 __all__ = [
     "LEASE_S",
@@ -156,6 +157,13 @@ class GroupDatabaseConnection:
     def run[T](self, steps: Steps[T]) -> T:
         """Runs ``steps`` on the shared connection, and reconnects first if needed. Raises StoreUnavailable if the database
         cannot be used."""
+        return self._use(lambda connection: run(steps, connection))
+
+    def run_together[T](self, functions: Sequence[Steps[T]]) -> list[T]:
+        """Like ``run``, for the step functions of several members, which share their round trips."""
+        return self._use(lambda connection: run_outside_transaction(self.store.admin, functions, connection))
+
+    def _use[T](self, action: Callable[[Connection], T]) -> T:
         where = f"consumer groups are kept in {mask(self.store.url)}"
         if not self._turn.acquire(timeout=2 * max(LEASE_S, 1.0)):
             raise StoreUnavailable(f"{where}, which does not answer")
@@ -164,7 +172,7 @@ class GroupDatabaseConnection:
                 self._drop()
                 self._connection = self.store.connect_groups(name="bothends groups")
                 self.heard_from(run(self.store.sessions.server(), self._connection))
-            return run(steps, self._connection)
+            return action(self._connection)
         except Exception as error:
             # A lock conflict leaves the connection usable. After any other error, the next call reconnects.
             if (fault := fault_of(error)) is not DatabaseErrorKind.CONTENTION:

@@ -1,14 +1,17 @@
 """Keeps all members of a process in their consumer groups, with one thread and one connection to the groups' database.
 
 Each second, one statement renews their leases and returns a digest of each group. A member's partitions are recomputed only
-when that digest or its topics have changed. No statement waits long for a row lock. A member whose statement has failed is left
-out of the shared statements and retries separately until it succeeds, so that its problem costs no other member its lease.
+when that digest or its topics have changed. Members that join, rebalance or leave at the same time share their round trips.
+
+No statement waits long for a row lock. A member whose statement has failed is left out of the shared statements and retries
+separately until it succeeds, so that its problem costs no other member its lease.
 """
 
 import math
 import threading
 import time
 from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from typing import Protocol
 
 from bothends.brokers.contract import Partition, StartAt
@@ -22,11 +25,12 @@ from bothends.stores import Store
 from bothends.stores.faults import DatabaseErrorKind, fault_within, is_refusal
 from bothends.stores.groups import BrokerTopicInfo, GroupMemberLoad, GroupPartitionOffset, GroupRows
 from bothends.stores.steps import Steps
-from bothends.telemetry import outages
+from bothends.telemetry import logs, outages
 
 _CLOSE_S = 0.5
 _EPOCHS = 1 << 40
 """Added to a member's epochs for each failover. It is larger than any epoch that a partition reaches."""
+_log = logs.get("brokers")
 
 
 class _MembershipThreadTask(Protocol):
@@ -177,7 +181,12 @@ class _GroupHeartbeatTask:
 
     def round(self, memberships: Sequence[GroupMembership]) -> None:
         self._run_shared_statements(memberships)
-        for membership in sorted(self._with_work(memberships), key=lambda membership: membership.again_at):
+        waiting = sorted(self._with_work(memberships), key=lambda membership: membership.again_at)
+        if len(waiting) > 1 and self._connection.store.dialect.has_server and (now := time.monotonic()) >= self._resume_at:
+            sound = [membership for membership in waiting if membership.failing_since is None and now >= membership.again_at]
+            if len(sound) > 1:
+                self._try(sound, partial(self._take_turns_together, waiting))
+        for membership in waiting:
             if time.monotonic() >= max(self._resume_at, membership.again_at) and self._with_work([membership]):
                 self._try([membership], self._take_turn)
                 # Renew the leases, if due, after each member's own statements. Otherwise many slow members in a row could make
@@ -230,11 +239,14 @@ class _GroupHeartbeatTask:
                 membership.decided_from = None
 
     def _store(self, memberships: Sequence[GroupMembership]) -> None:
+        self._run(self._store_positions(memberships))
+
+    def _store_positions(self, memberships: Sequence[GroupMembership]) -> Steps[None]:
         for at_most_once in (True, False):
             if claims := {
                 membership: membership.to_store for membership in memberships if membership.at_most_once is at_most_once
             }:
-                self._run(self._storing(claims, goes_back=not at_most_once))
+                yield from self._storing(claims, goes_back=not at_most_once)
 
     def _storing(self, claims: dict[GroupMembership, dict[Partition, PartitionClaim]], *, goes_back: bool) -> Steps[None]:
         """A step function that stores the positions of several members together. With ``goes_back``, they are stored only on
@@ -262,61 +274,81 @@ class _GroupHeartbeatTask:
     def _shift(self, membership: GroupMembership) -> int:
         return 0 if membership.at_most_once else _EPOCHS * self._connection.failovers
 
+    def _take_turns_together(self, waiting: list[GroupMembership], memberships: Sequence[GroupMembership]) -> None:
+        """Takes the turns of several members in the same round trips, and removes them from ``waiting``. After an error that
+        may concern only one of them, they stay there, and take their turns separately."""
+        # All processes lock the rows in this order.
+        memberships = sorted(memberships, key=lambda membership: membership.member.group)
+        try:
+            outcomes = self._connection.run_together(list(map(self._turn, memberships)))
+        except Exception as error:
+            if isinstance(error, StoreUnavailable) and fault_within(error) is not DatabaseErrorKind.CONTENTION:
+                raise
+            _log.debug("joint_turn_failed", error=error, effect="each group member takes its turn by itself")
+            return
+        for membership, has_its_name in zip(memberships, outcomes, strict=True):
+            if has_its_name:
+                waiting.remove(membership)
+
     # For one member
 
     def _take_turn(self, memberships: Sequence[GroupMembership]) -> None:
         [membership] = memberships
+        if not self._run(self._turn(membership)):
+            raise fenced(membership.member)
+
+    def _turn(self, membership: GroupMembership) -> Steps[bool]:
+        """Carries out the member's requests. Returns False if another process has taken its name."""
         member = membership.member
         # A member records its positions before it asks to give up their partitions. Read all requests under one lock and store
         # the positions first. Otherwise the next owner would start at an older position.
         with self._to_look:
             has_positions, to_give_up, leaving = bool(membership.to_store), membership.to_give_up, membership.leaving
         if has_positions:
-            self._store(memberships)
+            yield from self._store_positions([membership])
         if to_give_up:
-            self._give_up(membership, to_give_up)
+            yield from self._give_up(membership, to_give_up)
         if leaving:
-            self._run(self._rows.leave(member.group, membership.token))
+            yield from self._rows.leave(member.group, membership.token)
             membership.end(None)
-        elif (logs := membership.logs) is not None and self._needing_assignment(memberships):
-            self._decide(membership, logs)
+        elif (logs := membership.logs) is not None and self._needing_assignment([membership]):
+            has_its_name = yield from self._decide(membership, logs)
+            if not has_its_name:
+                return False
         membership.failing_since = None
         outages.back(self._url, f"{member.group} groups")
+        return True
 
-    def _give_up(self, membership: GroupMembership, partitions: set[Partition]) -> None:
+    def _give_up(self, membership: GroupMembership, partitions: set[Partition]) -> Steps[None]:
         released = [(membership.log_of[topic], number) for topic, number in sorted(partitions) if topic in membership.log_of]
-        self._run(self._rows.give_up(membership.member.group, membership.member.token, released))
+        yield from self._rows.give_up(membership.member.group, membership.member.token, released)
         with self._to_look:
             membership.to_give_up, membership.decided_from = membership.to_give_up - partitions, None
 
-    def _decide(self, membership: GroupMembership, logs: list[BrokerTopicInfo]) -> None:
-        """Renews the member's lease, and takes the partitions that are due to it."""
+    def _decide(self, membership: GroupMembership, logs: list[BrokerTopicInfo]) -> Steps[bool]:
+        """Renews the member's lease, and takes the partitions that are due to it. Returns False if another process has taken
+        its name."""
         member, rows, began, firsts, load = membership.member, self._rows, time.monotonic(), membership.firsts, membership.load
         if not membership.joined:
-            self._run(rows.join(member.group, member.name, member.token, member.topics))
+            yield from rows.join(member.group, member.name, member.token, member.topics)
             membership.joined = True
         for log, offsets in firsts.items():
-            self._run(rows.begin(member.group, log.topic, log.log, offsets))
-        # Read these before the statement. If it reconnects to another server, the check below then sees the change.
+            yield from rows.begin(member.group, log.topic, log.log, offsets)
+        # The connection is open by now, and no other thread can use it until the steps end. So the answer comes from the
+        # server that these describe.
         failovers, shift = self._connection.failovers, self._shift(membership)
-        share = self._run(
-            rows.beat(member.group, member.name, member.token, logs, member.topics, lease_s=groups.LEASE_S, load=load)
+        share = yield from rows.beat(
+            member.group, member.name, member.token, logs, member.topics, lease_s=groups.LEASE_S, load=load
         )
         if share is None:
-            raise fenced(member)
+            return False
         membership.token = load.token(member.token)
         membership.others_are_free, membership.any_is_busy = share.others_are_free, share.digest.busy > 0
-        # A failover happened during the statement. With the old shift, its answer would confirm claims that are no longer
-        # valid, so drop the answer.
-        if failovers != self._connection.failovers:
-            return
         # A group that is new to a topic starts where its member's ``start`` says. Any other starts at the first record.
-        to_begin = {
-            log: StartAt()
-            if log.topic in membership.known or self._run(rows.has_read(member.group, log.topic))
-            else member.start
-            for log in share.missing
-        }
+        to_begin = {}
+        for log in share.missing:
+            is_known = log.topic in membership.known or (yield from rows.has_read(member.group, log.topic))
+            to_begin[log] = StartAt() if is_known else member.start
         membership.log_of |= {topic: log for topic, log, _ in logs}
         membership.answered(assignment_of(member, logs, share, shift), began)
         with self._to_look:
@@ -330,6 +362,7 @@ class _GroupHeartbeatTask:
         # this does not spin.
         if firsts.keys() & to_begin.keys():
             membership.again_at = time.monotonic() + topic_watcher.LOOK_AGAIN_S
+        return True
 
     def close(self) -> None:
         self._connection.close()

@@ -158,6 +158,8 @@ class ConsumerMaintenance:
         """The id of the broker's cluster, and its ids of the topics. None until this worker is a member of the group. The poll
         thread writes it."""
         self._recorded_topic_ids: Mapping[str, str] = {}
+        self.must_work_alone = False
+        """Keeps the consumer out of ``joint_duties.py`` after a failure, until its own round has succeeded."""
 
     def note_joined(self, broker: str, topic_ids: Mapping[str, str]) -> None:
         """Notes that this worker is a member of the consumer group. ``topic_ids`` are the broker's ids of the topics that
@@ -263,11 +265,13 @@ class ConsumerMaintenance:
             self._perform_due_duties(time.monotonic())
         except Exception as error:
             connection.rollback()
+            self.must_work_alone = True
             self._has_retry_work = True  # so that the next round counts as successful only if it can lease keys
             self.due_at = self._backoff_until = time.monotonic() + self._handle_duty_failure(error)
             return
         self.due_at = math.inf  # the next poll sets it again, even if that poll fails
         if not self._is_cut_off:
+            self.must_work_alone = False
             self.stall_detector.note_duties_done()
             outages.back(self._config.store.url, self.stall_detector.outage_reporter)
             now = time.monotonic()
@@ -293,15 +297,15 @@ class ConsumerMaintenance:
         if config.unstored_results.entries:
             self._execute_without_transaction(config.unstored_results.store_older_than(_UNSTORED_S))
         if self._membership is not None and self._membership[1] != self._recorded_topic_ids:
-            self._record_topic_ids(*self._membership)
+            self._connection.begin()
+            self.note_topic_ids_recorded(*self._execute_in_transaction(self.record_topic_ids()))
         if must_read_markers:
-            self._read_markers()
+            self._execute_without_transaction(self.read_markers())
         self._end_overdue_isolation()
         if self.owes_report:
             self._report_progress()
         if self._membership is not None and self._must_record_application:
-            applications = self._execute_in_transaction(self._inbox.works_for(self.number, self.application, process_name()))
-            self.compare_applications(applications)
+            self.compare_applications(self._execute_in_transaction(self.record_application()))
         if self._must_forget_absent:
             self._forget_absent_workers()
         if now >= self._report_stalls_at:
@@ -404,7 +408,48 @@ class ConsumerMaintenance:
             connection.commit()
         return answer
 
-    # Duties
+    # Duties that follow a start or an assignment, which ``joint_duties.py`` does for several consumers at once
+
+    def may_work_jointly(self, now: float) -> bool:
+        """Returns whether a round is due, and none of the duties that must come first stands in the way."""
+        is_hindered = self.must_work_alone or self.is_leaving or self._is_cut_off or self._config.unstored_results.entries
+        return not is_hindered and self.is_due(now)
+
+    def must_record_topic_ids(self) -> bool:
+        return self._membership is not None and self._membership[1] != self._recorded_topic_ids
+
+    def record_topic_ids(self) -> Steps[tuple[Mapping[str, str], list[str]]]:
+        """Runs in the caller's transaction. Returns the arguments for ``note_topic_ids_recorded``, which follows the commit."""
+        assert self._membership is not None
+        broker, topic_ids = self._membership
+        return topic_ids, (yield from self._inbox.reads(self.number, broker, topic_ids))
+
+    def note_topic_ids_recorded(self, topic_ids: Mapping[str, str], recreated: list[str]) -> None:
+        self._recorded_topic_ids = topic_ids
+        for topic in recreated:
+            _log.error(
+                "topic_made_anew",
+                consumer=self.shared.group,
+                topic=topic,
+                effect="unhandled events of the old topic are lost; the new topic is read from its start",
+            )
+
+    def has_unchecked_assignment(self) -> bool:
+        with self._in_flight_lock as in_flight:
+            return in_flight.unchecked_assignment() is not None
+
+    def read_markers(self, taken_over: Collection[int] = ()) -> Steps[None]:
+        if (yield from self._claims.read_markers(taken_over)):
+            self._retry_too_new_at = 0.0
+
+    def must_record_application(self) -> bool:
+        return self._membership is not None and self._must_record_application
+
+    def record_application(self) -> Steps[list[str]]:
+        """Returns the argument for ``compare_applications``."""
+        return self._inbox.works_for(self.number, self.application, process_name())
+
+    # Other duties
 
     def _end_abandoned_sessions(self) -> None:
         """Ends the database sessions of abandoned threads. The threads that take over do so too, but may be unable to get a
@@ -412,10 +457,6 @@ class ConsumerMaintenance:
         while self._abandoned_sessions:
             self._execute_without_transaction(self._config.store.sessions.end(self._abandoned_sessions[-1]))
             self._abandoned_sessions.pop()
-
-    def _read_markers(self, taken_over: Collection[int] = ()) -> None:
-        if self._execute_without_transaction(self._claims.read_markers(taken_over)):
-            self._retry_too_new_at = 0.0
 
     def _end_overdue_isolation(self) -> None:
         """Ends the exclusive run of a slow crash suspect, so that other runs may start. Its start marker is updated first, or a
@@ -466,18 +507,6 @@ class ConsumerMaintenance:
         self._forget_absent_s = self._heartbeat_s + self._execute_in_transaction(steps)
         self._must_forget_absent = False
 
-    def _record_topic_ids(self, broker: str, topic_ids: Mapping[str, str]) -> None:
-        self._connection.begin()
-        recreated = self._execute_in_transaction(self._inbox.reads(self.number, broker, topic_ids))
-        self._recorded_topic_ids = topic_ids
-        for topic in recreated:
-            _log.error(
-                "topic_made_anew",
-                consumer=self.shared.group,
-                topic=topic,
-                effect="unhandled events of the old topic are lost; the new topic is read from its start",
-            )
-
     def _report_progress(self) -> None:
         self._execute_in_transaction(self._inbox.consumed(self.number, self._processed, joined=self._membership is not None))
         self.mark_reported()
@@ -522,7 +551,7 @@ class ConsumerMaintenance:
         self._has_retry_work = self._has_retry_work or bool(due)
         # Another worker had begun these messages, so they must become crash suspects before they run.
         if taken_over := [lease.interrupted_run for lease in due if lease.interrupted_run is not None]:
-            self._read_markers(taken_over)
+            self._execute_without_transaction(self.read_markers(taken_over))
         with self._in_flight_lock as in_flight:
             for lease in due:
                 in_flight.take_in_key(lease)

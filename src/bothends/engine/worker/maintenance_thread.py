@@ -2,6 +2,7 @@
 
 Every second the thread *polls* all consumers: one statement reads the state of each, and others write the reports and counts of
 all. A consumer's own round (``maintenance.py``) sends statements only if that poll, or its worker, shows a need.
+After a start or a rebalance, many consumers have the same needs, and share the round trips (``joint_duties.py``).
 """
 
 import threading
@@ -16,6 +17,7 @@ from bothends.engine.repairs.redrive_jobs import due, follow, take_over
 from bothends.engine.worker.heartbeat import HeartbeatThread
 from bothends.engine.worker.host_connections import ANSWER_S, ConnectionPriority
 from bothends.engine.worker.host_state import SharedWorkerResources
+from bothends.engine.worker.joint_duties import do_joint_duties
 from bothends.engine.worker.maintenance import ConsumerMaintenance, poll_interval_s, process_name
 from bothends.stores import schema
 from bothends.stores.common.hosts import ConnectionFactory
@@ -129,6 +131,8 @@ class MaintenanceThread:
                     self.members = tuple(other for other in self.members if other is not member)
                 member.has_left.set()
             elif member.is_due(now):
+                if self._store.dialect.has_server:
+                    do_joint_duties(member, self.members, self._store.admin, self._connection)
                 member.do_round(self._connection)
         if members is self.members:
             self._host.woken.wait(max(0.0, min(self._next_poll_at, *[member.due_at for member in members]) - time.monotonic()))

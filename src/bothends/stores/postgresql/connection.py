@@ -397,6 +397,17 @@ class PostgresqlConnection(_PostgresqlConnectionBase):
         return restored(SqlResult(rows, cursor.rowcount, cursor.statusmessage or ""), self._codec)
 
     def execute_all(self, statements: Sequence[Sql], /) -> list[SqlResult]:
+        if (pooler := self.pooler) is None or self.in_transaction():
+            return self._send_all(statements)
+        # Behind a pooler, the connection's settings must be repeated in each transaction.
+        before = [BEGIN, *pooler.corrections, *pooler.time_limit()]
+        try:
+            return self._send_all([*before, *statements, COMMIT])[len(before) : -1]
+        except Exception:
+            self.rollback()
+            raise
+
+    def _send_all(self, statements: Sequence[Sql]) -> list[SqlResult]:
         with self.driver.lock:
             results: list[SqlResult] = self.driver.wait(self._round_trips.send_all(statements))
         return results
