@@ -17,6 +17,7 @@ from bothends.brokers.contract import Broker, Lag, ReadsManyRecords, ReportsMany
 from bothends.core import consequences
 from bothends.core.capacity import drain_s
 from bothends.core.display import amount, rounded
+from bothends.core.retention import TopicRetention
 from bothends.engine.repairs.audit import consumer_row
 from bothends.engine.repairs.topic_records import has_unread
 from bothends.errors import BothendsError, PositionLost, PublishError
@@ -42,7 +43,7 @@ class BrokerReading:
     def __init__(self, broker: Broker, consumers: Sequence[ConsumerStatus]) -> None:
         self.broker = broker
         self.topic = cache(broker.topic)
-        self.window = cache(broker.window)
+        self._windows: dict[str, TopicRetention] = {}
         self._lags: dict[str, list[Lag]] = {}
         self._times: dict[RecordPosition, tuple[float, float | None] | None] = {}
         """The result of ``_times_of`` for the first record from each position on."""
@@ -58,6 +59,11 @@ class BrokerReading:
     def lag(self, consumer: ConsumerStatus) -> list[Lag]:
         group = consumer["group"]
         return self._lags.pop(group) if group in self._lags else self.broker.lag(group, consumer["topics"])
+
+    def window(self, topic: str) -> TopicRetention:
+        if topic not in self._windows:
+            self._windows[topic] = self.broker.window(topic)
+        return self._windows[topic]
 
     def age(self, position: RecordPosition) -> MessageAge | None:
         """Returns the age of the first record from ``position`` on, or None if there is none, or it has no time."""
