@@ -59,6 +59,11 @@ def test_after_quiet_traffic_a_slow_call_gets_full_batches(desk, call_s):
     assert shop.sizes(13)[-1] == 100
 
 
+def test_a_slow_call_gets_full_batches_again_after_a_single_message(desk):
+    sizes = Shop(desk, lambda messages: 0.24).sizes(57, waiting=30)
+    assert (sizes[1:].count(1), sizes[-1]) == (1, 30)
+
+
 def test_a_handler_that_is_slow_for_each_message_seldom_gets_two(desk):
     sizes = Shop(desk, lambda messages: 0.04 * messages).sizes(60, waiting=5)
     assert (max(sizes), sizes.count(2)) == (2, 2)
@@ -67,6 +72,14 @@ def test_a_handler_that_is_slow_for_each_message_seldom_gets_two(desk):
 def test_a_call_grows_to_one_and_a_half_times_its_shortest(desk):
     sizes = Shop(desk, lambda messages: 0.2 + 0.01 * messages).sizes(25, waiting=20)
     assert (sizes[-1], max(sizes)) == (11, 12)
+
+
+@pytest.mark.parametrize(("first_call_s", "waiting", "transactions"), [(0.45, 10, 8), (0.29, 10, 8), (0.45, 3, 56)])
+def test_one_slow_call_does_not_make_transactions_long_for_good(desk, first_call_s, waiting, transactions):
+    """With three waiting messages, no call ever counts as too long."""
+    first = [first_call_s]
+    shop = Shop(desk, lambda messages: first.pop() if first else 0.15 * messages)
+    assert shop.sizes(transactions, waiting=waiting)[-3:] == [1, 1, 1]
 
 
 @pytest.mark.parametrize(("call_s", "timeout_s"), [(0.6, 30.0), (0.2, 0.5)])

@@ -42,6 +42,9 @@ class _BatchCallCost:
     too_many: float = math.inf
     """A number of messages for which a call has lately taken too long."""
     calls_since: int = 0
+    calls_until_single: int = _CALLS_BETWEEN_TRIES
+    """The calls after which one gets a single message again. Otherwise a backlog would keep ``shortest_s`` at the time of one
+    slow call, such as the first."""
 
 
 class BatchSizer:
@@ -93,7 +96,10 @@ class BatchSizer:
         """Notes how long a batch handler's successful call took, in addition to ``record_call``."""
         cost = self._call_costs.setdefault(type, _BatchCallCost(seconds))
         cost.calls_since += 1
+        cost.calls_until_single -= 1
         if messages > 1 and seconds > max(self.target_s, _CALL_FACTOR * cost.shortest_s):
+            if cost.too_many == math.inf:
+                cost.calls_until_single = 0
             cost.too_many, cost.calls_since = messages, 0
         elif cost.calls_since >= _CALLS_BETWEEN_TRIES:
             cost.too_many = math.inf
@@ -158,6 +164,9 @@ class BatchSizer:
                 if handler.pipeline:
                     sum_s += self._pipeline_s.get(handler.event.type, 0.0)
                 if not taken and handler.batch and (cost := self._find_call_cost(handler, within_s)) is not None:
+                    if cost.calls_until_single <= 0 and _CALL_FACTOR * cost.shortest_s > limit_s:
+                        cost.calls_until_single = _CALLS_BETWEEN_TRIES
+                        return [delivery]
                     limit_s = max(limit_s, _CALL_FACTOR * cost.shortest_s)
                     growing, too_many = handler, cost.too_many
             if taken and sum_s > limit_s and not is_trial:
