@@ -215,6 +215,18 @@ def test_two_consumers_cannot_take_the_same_alias(network: WatchedNetwork) -> No
     assert "would share the inbox" in str(error)
 
 
+def test_a_new_consumer_starts_beside_one_that_is_renamed(network: WatchedNetwork) -> None:
+    assert start(shop(network.url, 1)) == {}
+    ask(network.url, "update bothends.consumers set processed = 1")
+    with closing(open_broker(network.url)) as broker:
+        broker.grouped(open_store(network.url)).set_position("shop.c0", (TOPIC, 0, 0))
+    service = shop(network.url)
+    service.consumer("renamed", aliases=["c0"]).handle(Placed)(ignore)
+    service.consumer("added").handle(Placed)(ignore)
+    assert start(service) == {}
+    assert ask(network.url, "select name from bothends.consumers order by id") == [("shop.renamed",), ("shop.added",)]
+
+
 def test_two_handlers_that_leave_one_consumer_both_end_their_coverage(network: WatchedNetwork) -> None:
     before, after = shop(network.url), shop(network.url)
     old = before.consumer("old")

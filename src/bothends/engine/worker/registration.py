@@ -28,7 +28,7 @@ from bothends.engine.worker.handler_coverage import HandlerActivePeriodRecorder,
 from bothends.engine.worker.hooks import LegacyMessageIdScheme, WorkerFeatureHooks
 from bothends.engine.worker.joint_start import FROZEN_S, LOCK_S, StartingWorker, StartStage
 from bothends.engine.worker.maintenance import process_name
-from bothends.engine.worker.moved_handlers import check_moves, handler_names
+from bothends.engine.worker.moved_handlers import check_moves, declared_as, handler_names
 from bothends.engine.worker.stall_detector import note_start
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.service import Consumer
@@ -68,8 +68,8 @@ def find_consumer_row(
                 f"aliases: give {consumer.short_name!r} a name of its own, and let only one consumer have an alias"
             )
         return row
-    declared = {name, *others}
-    undeclared = [other for other in recorded if other.service == consumer.service.name and other.names.isdisjoint(declared)]
+    service = consumer.service
+    undeclared = [other for other in recorded if other.service == service.name and not declared_as(service, prefix, other)]
     if moved := next((other for other in undeclared if other.name.endswith(consumer.name)), None):
         if moved.is_copy(database) or not moved.topics:
             return moved
