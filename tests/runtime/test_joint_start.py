@@ -3,6 +3,7 @@
 import asyncio
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 
@@ -205,6 +206,19 @@ def test_the_others_do_not_wait_for_a_consumer_that_hangs(network: WatchedNetwor
     monkeypatch.setattr(joint_start, "PATIENCE_S", 0.05)
     monkeypatch.setattr(Worker, "_register_and_consume", hang)
     assert start(shop(network.url, FEW), while_it_hangs) == {}
+
+
+def test_a_worker_that_keeps_failing_does_not_prolong_the_wait_for_one_that_hangs(pg_database, monkeypatch) -> None:
+    monkeypatch.setattr(joint_start, "PATIENCE_S", 1.0)
+    joint, store = joint_start.JointStart(), open_store(pg_database)
+    hanging, failing, waiting = (joint_start.StartingWorker(store, name, joint) for name in "abc")
+    with ThreadPoolExecutor(1) as pool:
+        meeting = pool.submit(joint.meet, waiting, joint_start.StartStage.READ, None, list)
+        try:
+            until(lambda: failing.leave() or meeting.done())
+        finally:
+            hanging.leave()
+    assert meeting.result() is None
 
 
 def test_two_consumers_cannot_take_the_same_alias(network: WatchedNetwork) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import enum
 import threading
+import time
 from collections.abc import Callable, Hashable, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
@@ -107,16 +108,21 @@ class JointStart:
 
     def _wait_for_answer_or_turn(self, request: _StageRequest) -> dict[StartingWorker, _StageRequest]:
         """Returns the requests that the caller must serve; none if another worker has served ``request``."""
+        progress, until_s = self.progress, time.monotonic() + PATIENCE_S
         while not request.is_answered:
             is_next = not self._is_serving and all(request.stage <= other.stage for other in self._waiting.values())
             if is_next and self._awaited <= self._waiting.keys():
                 self._is_serving = True
                 by_name = sorted(self._waiting.items(), key=lambda item: item[0].name)
                 return {worker: other for worker, other in by_name if other.stage is request.stage}
-            progress = self.progress
-            if not self._changed.wait(PATIENCE_S) and progress == self.progress and not self._is_serving:
+            self._changed.wait(until_s - time.monotonic())
+            is_stuck = progress == self.progress and not self._is_serving
+            if is_stuck and time.monotonic() < until_s:
+                continue
+            if is_stuck:
                 self._awaited.intersection_update(self._waiting)
                 self._changed.notify_all()
+            progress, until_s = self.progress, time.monotonic() + PATIENCE_S
         return {}
 
 
