@@ -1,7 +1,8 @@
 """Step functions that run together get the same results as alone."""
 
-import sqlite3
+import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
 
@@ -12,6 +13,8 @@ from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Sql, SqlResult, Steps, drive, run
 from bothends.stores.together import execute_all, read_together, run_outside_transaction, run_together
+from tests.engine.ownership.network import Network
+from tests.waiting import HANG_S, until
 
 SERVERS = [
     pytest.param("postgresql", marks=pytest.mark.needs("postgresql")),
@@ -71,35 +74,38 @@ def add(number: int) -> Steps[tuple[int, int]]:
     return added.rows[0][0], (yield Sql("select count(*) from numbers")).rows[0][0]
 
 
-@pytest.mark.parametrize("opened", ["sqlite", *SERVERS], indirect=True)
-def test_outside_a_transaction_the_writes_of_a_round_are_committed_together(opened: Opened) -> None:
+@pytest.mark.parametrize("opened", SERVERS, indirect=True)
+def test_outside_a_transaction_the_like_writes_of_a_round_are_committed_together(opened: Opened) -> None:
     store, connection = opened
     assert run_outside_transaction(store.admin, [add(5), add(6)], connection) == [(5, 6), (6, 6)]
-    with pytest.raises((psycopg.errors.UniqueViolation, sqlite3.IntegrityError)):
+    with pytest.raises(psycopg.errors.UniqueViolation):
         run_outside_transaction(store.admin, [add(7), add(7)], connection)
     assert not connection.in_transaction()
     assert connection.execute(Sql("select count(*) from numbers")).rows == [(6,)]
 
 
-@pytest.mark.parametrize("opened", SERVERS, indirect=True)
-def test_the_first_statements_apply_only_to_the_writes(opened: Opened) -> None:
-    def settings() -> Steps[list[str]]:
-        written = yield Sql("delete from numbers returning current_setting('lock_timeout')")
-        return [written.rows[0][0], (yield Sql("select current_setting('lock_timeout')")).rows[0][0]]
+@pytest.mark.parametrize("opened", ["sqlite", *SERVERS], indirect=True)
+def test_each_of_the_combined_writes_counts_its_own_rows(opened: Opened) -> None:
+    def delete(least: int, most: int) -> Steps[tuple[list[tuple], int]]:
+        return (yield Sql("delete from numbers where n between :least and :most", {"least": least, "most": most}))[:2]
 
     store, connection = opened
-    [(usual,)] = connection.execute(Sql("show lock_timeout")).rows
-    first = list(store.admin.give_way(7.0, 60.0))
-    assert run_outside_transaction(store.admin, [settings()], connection, first=first) == [["7s", usual]]
+    counts = run_outside_transaction(store.admin, [delete(1, 3), delete(7, 8), delete(4, 4)], connection)
+    assert counts == [([], 3), ([], 0), ([], 1)]
 
 
 @pytest.mark.needs("pgbouncer")
 def test_writes_behind_a_pooler_override_the_databases_isolation_level(pg_database: str, pooled: Callable[..., str]) -> None:
     with psycopg.connect(pg_database, autocommit=True) as direct:
         direct.execute(f"alter database {direct.info.dbname} set default_transaction_isolation = serializable".encode())
-    with closing(open_store(pooled(pg_database, size=1)).connect()) as connection:
-        [result] = execute_all([Sql("select current_setting('transaction_isolation')")], connection)
-    assert result.rows == [("read committed",)]
+        direct.execute("create table levels (name text)")
+
+    def level() -> Steps[str]:
+        return (yield Sql("insert into levels values (current_setting('transaction_isolation')) returning name")).rows[0][0]
+
+    store = open_store(pooled(pg_database, size=1))
+    with closing(store.connect()) as connection:
+        assert run_outside_transaction(store.admin, [level(), level()], connection) == ["read committed"] * 2
 
 
 @pytest.mark.parametrize("opened", SERVERS, indirect=True)
@@ -112,3 +118,41 @@ def test_writes_share_the_callers_transaction(opened: Opened) -> None:
         run_together([add(7), add(7)], send)
     connection.rollback()
     assert connection.execute(Sql("select count(*) from numbers")).rows == [(4,)]
+
+
+class CuttingNetwork(Network):
+    """Passes on a request that updates numbers up to its last Execute message, and nothing after that."""
+
+    def __init__(self, database: str) -> None:
+        self.is_cut = threading.Event()
+        super().__init__(database)
+
+    def _passes_request(self, link, data: bytes) -> bool:
+        if b"update numbers" in data:
+            link.server.sendall(data[: data.rindex(b"E\0\0\0\x09")])
+            self.is_cut.set()
+        return not self.is_cut.is_set()
+
+
+@pytest.mark.needs("postgresql")
+@pytest.mark.parametrize("opened", ["postgresql"], indirect=True)
+def test_a_client_that_goes_silent_within_a_round_holds_no_lock(opened: Opened, pg_database: str) -> None:
+    def touch(number: int) -> Steps[None]:
+        yield Sql("update numbers set n = n where n = :number", {"number": number})
+
+    def has_begun() -> bool:
+        query = "select 1 from pg_stat_activity where wait_event = 'ClientRead' and datname = current_database() and "
+        return bool(connection.execute(Sql(query + "query like '%update numbers%'")).rows)
+
+    store, connection = opened
+    network = CuttingNetwork(pg_database)
+    with closing(open_store(network.url).connect()) as silent, ThreadPoolExecutor(1) as pool:
+        sending = pool.submit(run_outside_transaction, store.admin, [touch(number) for number in range(1, 5)], silent)
+        try:
+            until(network.is_cut.is_set)
+            until(has_begun)
+            free = connection.execute(Sql("select n from numbers order by n for update skip locked")).rows
+        finally:
+            network.close()
+            sending.exception(HANG_S)
+    assert free == [(1,), (2,), (3,), (4,)]

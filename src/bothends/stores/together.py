@@ -4,15 +4,16 @@ The step functions advance in rounds: each round takes the next statement of eve
 may depend on what another one writes. The first error ends them all, and a database's error is not thrown into them.
 """
 
+import re
 from collections.abc import Callable, Generator, Sequence
 from typing import Protocol, runtime_checkable
 
-from bothends.stores.connection import Connection
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import CombinedQuery, Sql, SqlExecutor, SqlResult, Steps, drive, prefixed, run
 
 _COMBINED_MAX = 100
-"""The most queries in one statement."""
+"""The most queries or writes in one statement."""
+_RETURNING = re.compile(r"\breturning\b")
 
 
 @runtime_checkable
@@ -21,24 +22,15 @@ class BatchExecutor(SqlExecutor, Protocol):
 
     def execute_all(self, statements: Sequence[Sql], /) -> list[SqlResult]:
         """Executes the statements in order, and returns their results. Raises the first error; the later statements have not
-        run then. Outside a transaction, the statements form one of their own."""
+        run then. Must be called in a transaction."""
         ...
 
 
-def execute_all(statements: Sequence[Sql], executor: Connection) -> list[SqlResult]:
-    """Executes statements in the caller's transaction, or else in one of their own. Takes one round trip if the executor
-    can."""
+def execute_all(statements: Sequence[Sql], executor: SqlExecutor) -> list[SqlResult]:
+    """Executes statements in the caller's transaction, in one round trip if the executor can."""
     if isinstance(executor, BatchExecutor):
         return executor.execute_all(statements)
-    if executor.in_transaction():
-        return [executor.execute(statement) for statement in statements]
-    try:
-        executor.begin()
-        results = [executor.execute(statement) for statement in statements]
-        executor.commit()
-        return results
-    finally:
-        executor.rollback()
+    return [executor.execute(statement) for statement in statements]
 
 
 def run_together[T](functions: Sequence[Steps[T]], send: Callable[[Sequence[Sql]], list[SqlResult]]) -> list[T]:
@@ -53,21 +45,16 @@ def run_together[T](functions: Sequence[Steps[T]], send: Callable[[Sequence[Sql]
     return drive(_in_rounds(functions), send_distinct)
 
 
-def run_outside_transaction[T](
-    texts: SqlBuilder, functions: Sequence[Steps[T]], executor: Connection, *, first: Sequence[Sql] = ()
-) -> list[T]:
-    """Runs step functions that expect each statement to be committed at once, and returns their values. The writes of a round
-    are one transaction, which begins with ``first`` and ends within its round trip. The queries stay outside of it, because a
-    transaction would show all of them the database's sessions as the first one has seen them."""
+def run_outside_transaction[T](texts: SqlBuilder, functions: Sequence[Steps[T]], executor: SqlExecutor) -> list[T]:
+    """Runs step functions that expect each statement to be committed at once, and returns their values. Each statement must
+    begin with SELECT, INSERT, UPDATE or DELETE. After an error, a function may not have learned of its last write.
+
+    Statements that differ only in their parameters become one, which the server begins only when it has all of it. Several
+    statements in one round trip would keep their locks if the client froze or was cut off between two of them.
+    """
 
     def send(statements: list[Sql]) -> list[SqlResult]:
-        queries = {place: statement for place, statement in enumerate(statements) if statement.text.startswith("select")}
-        writes = {place: statement for place, statement in enumerate(statements) if place not in queries}
-        # Read first, so that no query fails between a commit and the moment when its function learns of it.
-        results = dict(zip(queries, run(read_all(texts, list(queries.values())), executor), strict=True))
-        if writes:
-            results.update(zip(writes, execute_all([*first, *writes.values()], executor)[len(first) :], strict=True))
-        return [results[place] for place in range(len(statements))]
+        return run(_combining(texts, statements), executor)
 
     return drive(_in_rounds(functions), send)
 
@@ -87,31 +74,42 @@ def read_together[T](texts: SqlBuilder, functions: Sequence[Steps[T]]) -> Steps[
 def read_all(texts: SqlBuilder, queries: Sequence[Sql]) -> Steps[list[SqlResult]]:
     """Returns the results of queries that neither write nor lock. Equal queries are sent once. With a database server, queries
     that differ only in their parameters become one statement."""
-    distinct, places = _without_repeated_queries(queries)
+    return _combining(texts, queries)
+
+
+def _combining(texts: SqlBuilder, statements: Sequence[Sql]) -> Steps[list[SqlResult]]:
+    distinct, places = _without_repeated_queries(statements)
     by_text: dict[str, list[int]] = {}
-    for place, query in enumerate(distinct):
-        by_text.setdefault(query.text, []).append(place)
+    for place, statement in enumerate(distinct):
+        by_text.setdefault(statement.text, []).append(place)
     size = _COMBINED_MAX if texts.dialect.has_server else 1
     results: dict[int, SqlResult] = {}
     for alike in by_text.values():
         for first in range(0, len(alike), size):
             chosen = alike[first : first + size]
-            results.update(zip(chosen, (yield from _read_combined([distinct[place] for place in chosen])), strict=True))
+            results.update(zip(chosen, (yield from _send_combined([distinct[place] for place in chosen])), strict=True))
     return [results[place] for place in places]
 
 
-def _read_combined(queries: Sequence[Sql]) -> Steps[list[SqlResult]]:
-    """Sends queries with the same columns as one statement. Each keeps its own plan, its limit and the order of its rows."""
-    if len(queries) == 1:
-        return [(yield queries[0])]
-    parts = [prefixed(query, f"q{number}_") for number, query in enumerate(queries)]
-    selects = [f"select {number}, row_number() over (), q.* from ({part.text}) q" for number, part in enumerate(parts)]
+def _send_combined(statements: Sequence[Sql]) -> Steps[list[SqlResult]]:
+    """Sends statements with the same text as one. Each keeps its own plan, its limit and the order of its rows. Writes lock
+    their rows in the given order."""
+    if len(statements) == 1:
+        return [(yield statements[0])]
+    parts = [prefixed(statement, f"q{number}_") for number, statement in enumerate(statements)]
+    sources, writes, has_rows = [f"({part.text})" for part in parts], "", True
+    if statements[0].text.startswith(("insert", "update", "delete")):
+        has_rows = _RETURNING.search(statements[0].text) is not None
+        returning = "" if has_rows else " returning 1"  # so that the rows can be counted
+        sources = [f"w{number}" for number in range(len(parts))]
+        writes = "with " + ", ".join(f"w{number} as ({part.text}{returning})" for number, part in enumerate(parts)) + " "
+    selects = [f"select {number}, row_number() over (), q.* from {source} q" for number, source in enumerate(sources)]
     params = {name: value for part in parts for name, value in part.params.items()}
-    result = yield CombinedQuery(" union all ".join(selects), params)
-    rows_of: list[list[tuple[object, ...]]] = [[] for _ in queries]
+    result = yield CombinedQuery(writes + " union all ".join(selects), params)
+    rows_of: list[list[tuple[object, ...]]] = [[] for _ in statements]
     for row in sorted(result.rows, key=lambda row: row[:2]):
         rows_of[row[0]].append(row[2:])
-    return [SqlResult(rows, len(rows)) for rows in rows_of]
+    return [SqlResult(rows if has_rows else [], len(rows)) for rows in rows_of]
 
 
 def _without_repeated_queries(statements: Sequence[Sql]) -> tuple[list[Sql], list[int]]:

@@ -88,7 +88,7 @@ def test_a_locked_row_of_one_consumer_stops_no_other_and_is_a_trouble(
         ]
 
     monkeypatch.setattr("bothends.engine.worker.stall_detector._OUTAGE_S", 0.0)
-    monkeypatch.setattr(host_connections, "LOCK_S", 0.01)
+    monkeypatch.setattr(host_connections, "_LOCK_S", 0.01)
     monkeypatch.setattr("bothends.engine.worker.maintenance._LOCKED_REST_S", 0.1)
     host = WorkerHost(desk.store)
     desk.declare(lambda event, ctx: None)

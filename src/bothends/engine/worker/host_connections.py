@@ -37,8 +37,7 @@ _SURPLUS_S = 5.0
 _AGAIN_S, _AGAIN_IF_FEWER_S = 0.1, 10.0
 """Seconds without a new attempt after connecting has failed: when no connection is open, and when fewer are open than
 wanted."""
-LOCK_S = 0.5
-"""Seconds that a prompt borrower's transaction waits for a lock."""
+_LOCK_S = 0.5
 _log = logs.get("worker")
 
 
@@ -322,7 +321,7 @@ class _AutoBorrowingConnection:
         self._is_transaction_lost = False
         self._call_with_connection(lambda connection: connection.begin())
         if self.rank is ConnectionPriority.PROMPT:
-            run(self._lender.store.admin.give_way(LOCK_S, ANSWER_S), self)
+            run(self._lender.store.admin.give_way(_LOCK_S, ANSWER_S), self)
 
     def begin_with(self, first: Sql, /) -> SqlResult:
         self.begin()

@@ -8,10 +8,10 @@ import time
 from collections.abc import Sequence
 from functools import partial
 
-from bothends.engine.worker.host_connections import ANSWER_S, LOCK_S
 from bothends.engine.worker.maintenance import ConsumerMaintenance
 from bothends.stores.connection import Connection
 from bothends.stores.contract import AdminSteps
+from bothends.stores.steps import Steps
 from bothends.stores.together import execute_all, run_outside_transaction, run_together
 from bothends.telemetry import logs
 
@@ -47,14 +47,18 @@ def _perform(members: Sequence[ConsumerMaintenance], admin: AdminSteps, connecti
     # Choose these first, so that the topic ids of their assignments are recorded before their messages run.
     assigned = [member for member in members if member.has_unchecked_assignment()]
     if reading := [member for member in members if member.must_record_topic_ids()]:
-        connection.begin()
-        recorded = run_together([member.record_topic_ids() for member in reading], partial(execute_all, executor=connection))
-        connection.commit()
+        recorded = _in_one_transaction([member.record_topic_ids() for member in reading], connection)
         for member, (topic_ids, recreated) in zip(reading, recorded, strict=True):
             member.note_topic_ids_recorded(topic_ids, recreated)
     run_outside_transaction(admin, [member.read_markers() for member in assigned], connection)
-    unknown = [member for member in members if member.must_record_application()]
-    records = [member.record_application() for member in unknown]
-    applications = run_outside_transaction(admin, records, connection, first=list(admin.give_way(LOCK_S, ANSWER_S)))
-    for member, names in zip(unknown, applications, strict=True):
-        member.compare_applications(names)
+    if unknown := [member for member in members if member.must_record_application()]:
+        applications = _in_one_transaction([member.record_application() for member in unknown], connection)
+        for member, names in zip(unknown, applications, strict=True):
+            member.compare_applications(names)
+
+
+def _in_one_transaction[T](functions: Sequence[Steps[T]], connection: Connection) -> list[T]:
+    connection.begin()
+    values = run_together(functions, partial(execute_all, executor=connection))
+    connection.commit()
+    return values

@@ -329,7 +329,9 @@ class _PostgresqlConnectionBase:
         is_inside = status == TransactionStatus.INTRANS
         before = pooler.time_limit() if is_inside else [*pooler.corrections, *pooler.time_limit()]
         if isinstance(statement, CombinedQuery):
-            return self._send_with_settings([*before, _NO_JIT], statement, is_inside=is_inside)
+            # The statements of one round trip share a transaction even without BEGIN. A combined write would keep its locks
+            # while a COMMIT is on its way.
+            return self._send_with_settings([*before, _NO_JIT], statement, is_inside=is_inside or not before)
         if not before or not (is_inside or status == TransactionStatus.IDLE):
             return None
         return self._send_with_settings(before, statement, is_inside=is_inside)
@@ -397,17 +399,6 @@ class PostgresqlConnection(_PostgresqlConnectionBase):
         return restored(SqlResult(rows, cursor.rowcount, cursor.statusmessage or ""), self._codec)
 
     def execute_all(self, statements: Sequence[Sql], /) -> list[SqlResult]:
-        if (pooler := self.pooler) is None or self.in_transaction():
-            return self._send_all(statements)
-        # Behind a pooler, the connection's settings must be repeated in each transaction.
-        before = [BEGIN, *pooler.corrections, *pooler.time_limit()]
-        try:
-            return self._send_all([*before, *statements, COMMIT])[len(before) : -1]
-        except Exception:
-            self.rollback()
-            raise
-
-    def _send_all(self, statements: Sequence[Sql]) -> list[SqlResult]:
         with self.driver.lock:
             results: list[SqlResult] = self.driver.wait(self._round_trips.send_all(statements))
         return results
