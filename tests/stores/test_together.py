@@ -121,7 +121,7 @@ def test_writes_share_the_callers_transaction(opened: Opened) -> None:
 
 
 class CuttingNetwork(Network):
-    """Passes on a request that updates numbers up to its last Execute message, and nothing after that."""
+    """Passes on a request that updates numbers up to its last Execute message or its last byte, and nothing after that."""
 
     def __init__(self, database: str) -> None:
         self.is_cut = threading.Event()
@@ -129,9 +129,31 @@ class CuttingNetwork(Network):
 
     def _passes_request(self, link, data: bytes) -> bool:
         if b"update numbers" in data:
-            link.server.sendall(data[: data.rindex(b"E\0\0\0\x09")])
+            link.server.sendall(data[: data.rfind(b"E\0\0\0\x09")])
             self.is_cut.set()
         return not self.is_cut.is_set()
+
+
+@pytest.mark.needs("postgresql")
+@pytest.mark.parametrize("opened", ["postgresql"], indirect=True)
+def test_a_transaction_whose_client_goes_silent_within_a_round_ends_at_its_timeout(opened: Opened, pg_database: str) -> None:
+    def count_free() -> int:
+        return len(connection.execute(Sql("select n from numbers for update skip locked")).rows)
+
+    store, connection = opened
+    network = CuttingNetwork(pg_database)
+    with closing(open_store(network.url).connect()) as silent, ThreadPoolExecutor(1) as pool:
+        silent.begin()
+        silent.execute(Sql("select n from numbers for update"))
+        assert count_free() == 0
+        touches = [Sql("update numbers set n = n where n = :number", {"number": number}) for number in range(1, 5)]
+        run(store.admin.give_way(1.0, 2.0), silent)
+        sending = pool.submit(execute_all, touches, silent)
+        try:
+            until(lambda: count_free() == 4)
+        finally:
+            network.close()
+            sending.exception(HANG_S)
 
 
 @pytest.mark.needs("postgresql")

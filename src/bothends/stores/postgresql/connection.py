@@ -36,7 +36,7 @@ from bothends.stores.postgresql.pooler import (
     has_fake_backend_pid,
 )
 from bothends.stores.postgresql.tcp import apply_tcp_defaults, watch_silent_server, watching_client
-from bothends.stores.steps import Calls, CombinedQuery, Sql, SqlResult, Steps, drive, drive_async, numbered
+from bothends.stores.steps import Calls, CombinedQuery, Sql, SqlResult, Steps, drive, drive_async, numbered, pyformat
 
 try:
     import psycopg
@@ -393,15 +393,19 @@ class PostgresqlConnection(_PostgresqlConnectionBase):
             return self._at_once([_NO_JIT, statement])
         if self._round_trips.replaces_cursor(statement):
             return self._at_once([statement], text=statement.text)
-        cursor = self._cursor
-        cursor.execute(*numbered(fitted(statement, self._codec)))
-        rows = cursor.fetchall() if cursor.rownumber is not None else []
-        return restored(SqlResult(rows, cursor.rowcount, cursor.statusmessage or ""), self._codec)
+        return self._read_result(self._cursor.execute(*numbered(fitted(statement, self._codec))))
 
     def execute_all(self, statements: Sequence[Sql], /) -> list[SqlResult]:
-        with self.driver.lock:
-            results: list[SqlResult] = self.driver.wait(self._round_trips.send_all(statements))
-        return results
+        # The parameters are bound here, so that all statements fit into one message. The server's timeout for idle transactions
+        # runs until a request's first message has arrived, so a client that is cut off within a pipeline would keep its locks.
+        with psycopg.ClientCursor(self.driver, row_factory=tuple_row) as cursor:
+            fitting = (fitted(statement, self._codec) for statement in statements)
+            cursor.execute("\n;".join(cursor.mogrify(pyformat(one.text), dict(one.params)) for one in fitting))
+            return [self._read_result(result) for result in cursor.results()]
+
+    def _read_result(self, cursor: psycopg.Cursor[Any]) -> SqlResult:
+        rows = cursor.fetchall() if cursor.rownumber is not None else []
+        return restored(SqlResult(rows, cursor.rowcount, cursor.statusmessage or ""), self._codec)
 
     def _at_once(
         self,

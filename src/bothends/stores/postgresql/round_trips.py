@@ -125,16 +125,6 @@ class SqlPipelineSender:
         result = result_of(self._transformer, answers[place])
         return result if self.codec is None else restored(result, self.codec)
 
-    def send_all(self, statements: Sequence[Sql], *, query: str | None = None) -> Generator[Any, Any, list[SqlResult]]:
-        """Like ``send``, but returns the results of all statements, and prepares none."""
-        transformer, send = self._transformer, self._driver.pgconn.send_query_params
-        requests: list[tuple[Any, Sequence[Any]]] = []
-        for statement in statements:
-            text, params = numbered(fitted(statement, self.codec))
-            values = transformer.dump_sequence(params, _AUTO * len(params))
-            requests.append((send, (text.encode(), values, transformer.types, transformer.formats, self._result_format)))
-        return [restored(result_of(transformer, answer), self.codec) for answer in (yield from self._exchange(requests))]
-
     def _prepare_if_due(self, query: _PreparedStatementKey) -> Generator[Any, Any, bytes]:
         """Counts a statement that is not prepared, and prepares it once it has recurred. Returns its name, or an empty one.
 
