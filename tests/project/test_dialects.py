@@ -86,7 +86,7 @@ NOT_EVERYWHERE = re.compile(r"\bon conflict\b|(?:^|\s)returning\s|::[a-z]|\bcast
 """SQL that only some databases can run. Our SQL is in lower case."""
 MAY_USE = {
     "stores/common/parked_messages.py:lease_due": "an UPDATE from a locked choice; a store overrides the method",
-    "stores/dialect.py:_written_with_clauses": "the helpers",
+    "stores/dialect.py:returning_clause": "the helpers",
     "stores/dialect.py:on_conflict": "the helpers",
     "stores/django_connections.py:check_constraints": "runs on PostgreSQL alone",
     "stores/groups.py:RENEW": "a store overrides GroupRows._renew",

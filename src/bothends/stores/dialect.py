@@ -49,7 +49,7 @@ class Dialect:
     """True if the store's guarded connection can collect the writes of handlers with ``pipeline=True``, and send them
     together."""
     inserts_in_with: bool = False
-    """True if an INSERT may stand in the WITH of another statement."""
+    """True if an INSERT, UPDATE or DELETE may stand in the WITH of another statement."""
 
 
 class SqlBuilder(ABC):
@@ -274,7 +274,12 @@ def _written(texts: SqlBuilder, text: str) -> str:
 def _written_with_clauses(texts: SqlBuilder, change: str, unique: str | None, update: str, returning: str | None) -> str:
     """Fills in an SQL template and appends its ON CONFLICT and RETURNING clauses. ``unique=None`` leaves out ON CONFLICT."""
     conflict = "" if unique is None else texts.on_conflict(unique, update)
-    return _written(texts, change + conflict + (f" returning {returning}" if returning else ""))
+    return _written(texts, change + conflict + returning_clause(returning))
+
+
+def returning_clause(columns: str | None) -> str:
+    """Returns the clause with which a write returns these columns, or nothing if there are none."""
+    return f" returning {columns}" if columns else ""
 
 
 def quoted_schema(schema: str) -> str:

@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable, Generator, Sequence
 from typing import Protocol, runtime_checkable
 
-from bothends.stores.dialect import SqlBuilder
+from bothends.stores.dialect import SqlBuilder, returning_clause
 from bothends.stores.steps import CombinedQuery, Sql, SqlExecutor, SqlResult, Steps, drive, prefixed, run
 
 _COMBINED_MAX = 100
@@ -82,7 +82,7 @@ def _combining(texts: SqlBuilder, statements: Sequence[Sql]) -> Steps[list[SqlRe
     by_text: dict[str, list[int]] = {}
     for place, statement in enumerate(distinct):
         by_text.setdefault(statement.text, []).append(place)
-    size = _COMBINED_MAX if texts.dialect.has_server else 1
+    size = _COMBINED_MAX if texts.dialect.has_server and texts.dialect.inserts_in_with else 1
     results: dict[int, SqlResult] = {}
     for alike in by_text.values():
         for first in range(0, len(alike), size):
@@ -100,7 +100,7 @@ def _send_combined(statements: Sequence[Sql]) -> Steps[list[SqlResult]]:
     sources, writes, has_rows = [f"({part.text})" for part in parts], "", True
     if statements[0].text.startswith(("insert", "update", "delete")):
         has_rows = _RETURNING.search(statements[0].text) is not None
-        returning = "" if has_rows else " returning 1"  # so that the rows can be counted
+        returning = "" if has_rows else returning_clause("1")  # so that the rows can be counted
         sources = [f"w{number}" for number in range(len(parts))]
         writes = "with " + ", ".join(f"w{number} as ({part.text}{returning})" for number, part in enumerate(parts)) + " "
     selects = [f"select {number}, row_number() over (), q.* from {source} q" for number, source in enumerate(sources)]
