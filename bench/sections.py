@@ -155,10 +155,13 @@ The worker spends most of its time in the Python code around the handler: writin
 has started, and guarding the transaction. Up to eight messages run at once, each on a thread of its consumer, and these threads
 compete for the GIL at each call to the database driver.
 
-In a burst of {burst} messages per consumer, with handlers that wait {wait_ms} ms, the worker handles
-{plain_burst_per_s:spread} messages per second, or {effects_burst_per_s:spread} with `effects=True`. Behind PgBouncer, which
-does not forward notifications, idle workers have to poll. {replicas} such workers cost the database {pooled_server_s_per_min} s
-of CPU time per minute.
+Behind PgBouncer, which does not forward notifications, idle workers have to poll. {replicas} such workers cost the database
+{pooled_server_s_per_min} s of CPU time per minute.
+
+| A burst of {burst} messages per consumer, with handlers that wait {wait_ms} ms | Messages/s |
+|---|---|
+| plain handlers | {plain_burst_per_s:spread} |
+| `effects=True` | {effects_burst_per_s:spread} |
 """,
     "distance": """\
 ## Across a network
