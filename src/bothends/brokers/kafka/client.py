@@ -301,7 +301,7 @@ class OAuthTokenProvider:
     """Fetches and caches the OAuth token for one broker's Kafka clients, and serves as their ``oauth_cb``. Any thread may use
     it.
 
-    The client connects in threads of its own, with the token that it was last given. So it gets a new one every half minute.
+    The client connects in threads of its own, with the token that it was last given. So it gets a new one every 20 seconds.
     """
 
     def __init__(self, url: str, function: str, extensions: dict[str, str]) -> None:
