@@ -1,7 +1,9 @@
 """Withdraws a saga's step at its receiver, if the step has not begun by its deadline.
 
 The receiver answers "not carried out" instead of running the handler. A withdrawn step is never undone, so in case of doubt the
-step runs.
+step runs. To tell whether a step has begun, each attempt of a step that could be withdrawn is recorded first, which takes one
+write for each attempt and one row in ``effects`` for each step. If a restore loses that row, a step that has run can be
+withdrawn, and its saga notices only if it already has the step's reply.
 """
 
 from __future__ import annotations

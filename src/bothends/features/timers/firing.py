@@ -22,7 +22,8 @@ from bothends.stores.troubles import OUTBOX, ServerErrorHealthReporter, safe_err
 from bothends.telemetry import logs
 
 SWEEP_S = 10.0
-"""Seconds between two sweeps, the probes that search the whole index for due timers."""
+"""Seconds between two sweeps, the probes that search the whole index for due timers. A sweep also reads the entries of the
+timers that have ended since PostgreSQL's last vacuum: about 300 blocks for 100,000 timers."""
 _MARGIN_S = 2.0
 """Seconds by which an ordinary probe overlaps the previous one, to find a timer whose transaction commits after its due
 time."""

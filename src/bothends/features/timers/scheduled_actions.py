@@ -28,7 +28,7 @@ READ_S = 1.0
 """Seconds that a relay's statement may take between taking its snapshot and reading the clock."""
 UNREAD_S = 10.0
 """Extra seconds for an event that is still in the outbox table. Relays of earlier releases read the clock for each row, and the
-server waits this long for a frozen relay."""
+server waits this long for a frozen relay. That limit does not apply to a relay that polls through a Unix socket."""
 COMMIT_S = 2.0
 """Seconds that are allowed for the commit. Correctness does not depend on this margin; it only makes it rare that an event must
 be put back."""
