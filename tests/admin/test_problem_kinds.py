@@ -27,6 +27,10 @@ def test_each_finding_raises_an_alert_of_its_own_or_a_more_specific_one():
     assert [kind.name for kind in KINDS if kind.level == "finding" and kind.alert == "never" and kind.name not in covered] == []
 
 
+def test_the_manual_says_what_to_do_about_each_kind():
+    assert [kind.name for kind in KINDS if not kind.fix] == []
+
+
 def test_the_manual_and_the_prometheus_rules_are_current():
     hint = "run `python -m tests.docs.health`"
     assert health.PAGE.read_text("utf-8") == health.page(), hint

@@ -273,7 +273,7 @@ def process_keeps_dying(site: Site) -> Iterator[None]:
     site.desk.run(inbox.void("dead", [marker]))
 
 
-WAYS = [  # the way, the kind of its finding, and a part of its text; docs/reference/health.md has the times
+WAYS = [  # the way, the kind of its finding, and a part of its text
     (position_is_lost, "position_lost", "the stored position 100 is beyond"),
     (topic_is_deleted, "topic_unavailable", "is missing"),
     (worker_breaks, "worker_stopped", "a worker has stopped: ValueError"),

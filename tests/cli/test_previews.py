@@ -119,10 +119,9 @@ def test_a_reset_does_not_promise_to_handle_what_has_no_handler(bothends, shelf,
 
 
 def test_the_manual_has_the_largest_redrive_of_the_code():
-    limits, operations = ((DOCS / page).read_text() for page in ("reference/limits.md", "reference/operations.md"))
+    limits = (DOCS / "reference/limits.md").read_text()
     assert f"| One redrive from the command line | {LIST_MAX:,} dead letters" in limits
     assert f"| One redrive from the dashboard | {JOB_MAX:,} dead letters" in limits
-    assert f"command line takes up to {LIST_MAX:,} dead letters, and one from the dashboard up to {JOB_MAX:,}" in operations
 
 
 @pytest.mark.parametrize("reason", ["late", "maybe_handled"])

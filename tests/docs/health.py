@@ -1,4 +1,4 @@
-"""Generates the tables of docs/reference/health.md, and the rules of examples/monitoring/alerts.yaml that depend on the kinds
+"""Generates the lists in docs/reference/health.md, and the rules of examples/monitoring/alerts.yaml that depend on the kinds
 of problems. ``python -m tests.docs.health`` rewrites both files."""
 
 import re
@@ -8,24 +8,23 @@ from tests.docs.pages import ROOT
 
 PAGE = ROOT / "docs/reference/health.md"
 RULES = ROOT / "examples/monitoring/alerts.yaml"
-_TABLE = re.compile(r"(<!-- Generated table: (.+) -->\n\n)(?:\|.*\n)+")
+_LIST = re.compile(r"(<!-- Generated list: (.+) -->\n\n)(?:- .*\n)+")
 _KIND_FILTER = re.compile(r'(kind[!=]~")[^"]*')
 
 
 def _alert(kind: ProblemKind) -> str:
     severity = "critical" if kind.critical else "warning"
-    return {"never": "none", "lasting": severity, "at_once": f"{severity}, at once"}[kind.alert]
+    return {"never": "no alert", "lasting": severity, "at_once": f"{severity}, at once"}[kind.alert]
 
 
-def _table(section: str) -> str:
-    rows = [f"| `{kind.name}` | {text} | {_alert(kind)} |\n" for kind in SECTIONS[section] for text in kind.text.splitlines()]
-    return "| Kind | Problem | Alert |\n| --- | --- | --- |\n" + "".join(rows)
+def _list(section: str) -> str:
+    return "".join(f"- **`{kind.name}`** ({_alert(kind)}). {kind.text} {kind.fix}\n" for kind in SECTIONS[section])
 
 
 def page() -> str:
     text = PAGE.read_text("utf-8")
-    assert [section for _, section in _TABLE.findall(text)] == list(SECTIONS)
-    return _TABLE.sub(lambda match: match[1] + _table(match[2]), text)
+    assert [section for _, section in _LIST.findall(text)] == list(SECTIONS)
+    return _LIST.sub(lambda match: match[1] + _list(match[2]), text)
 
 
 def rules() -> str:

@@ -24,15 +24,9 @@ Four more rules report that no process serves the alerts, that a replication slo
 stuck, and that a child process keeps restarting. Mutes do not apply to these four. The output of `bothends metrics` without
 `--port` has no alerts, so Prometheus must scrape `bothends metrics --port` or the dashboard.
 
-A [missing event](../how-to/lost-events.md) raises an alert at once. `bothends_events_missing` exists only for consumers that
-have received a manifest, so an absent series means that losses are unknown, not that there are none.
-`bothends_consumer_verified` is 0 if manifests do not cover all of a consumer's events.
-
 The alert rules and [grafana.json](../../examples/monitoring/grafana.json) assume that your Prometheus server monitors a single
-environment. If it monitors several, add your environment label to every `by (...)` and `on (...)` clause in both files.
-
-All queries in the alert rules and in the Grafana dashboard are tested against a real Prometheus server. The dashboard file has
-not been tested in Grafana itself.
+environment. If it monitors several, add your environment label to every `by (...)` and `on (...)` clause in both files. Their
+queries are tested with Prometheus, but the dashboard file has not been tested in Grafana itself.
 
 ## Autoscaling workers
 
@@ -87,8 +81,7 @@ This page lists the Prometheus metrics that bothends exports, and describes the 
 ## Labels
 
 No label contains a message id, a key or an error text. The first {TOPICS_MAX} topics and the first {TASKS_MAX} Django tasks get
-their own label values. All further topics and tasks share the label value `{OTHER}`, and so do tasks that the worker does not
-recognise.
+their own label values, and all others share the value `{OTHER}`.
 
 ## Process metrics
 
@@ -96,20 +89,16 @@ recognise.
 command's child processes, and also serves their [health probes](processes.md). Metrics that your own handlers define are not
 served on this port. To combine the metrics of several ports, use `sum`.
 
-Most process metrics are exported with the value 0 from the start. The series for a Django task appears with the task's first
-call, and the series for a topic that is named only in a call of `outbox.add` appears when the topic is first used. If a child
-process dies, the counters keep their values, but lose that process's last half second.
-
-In this table, *parked* means that a message was stored in the database to be handled later. A *redrive* runs a dead letter
-again.
+Most series start at 0, but those of a Django task or an undeclared topic appear on first use. The counters survive the restart
+of a child process. *Parked* means that a message was stored in the database to be handled later.
 
 {_table(OF_PROCESSES)}
 
 ## Database and broker metrics
 
-`bothends metrics --port` serves the following gauges, and queries the databases and brokers at most once every five seconds.
-The [dashboard](../how-to/dashboard.md) serves the gauges too, at its `/metrics` path and behind its login. To combine the
-gauges of several processes, use `max`. A gauge is omitted while its value is unknown.
+`bothends metrics --port` serves the following gauges. The [dashboard](../how-to/dashboard.md) serves them too, at its
+`/metrics` path and behind its login. To combine the gauges of several processes, use `max`. A gauge is omitted while its value
+is unknown.
 
 Consumer lag and dead letters are always counted in full. Counting stops at 200,000 for parked messages and parked keys, and at
 10,000 for all other counts. Above 10,000, `bothends_outbox_pending` is an estimate.
@@ -117,8 +106,8 @@ Consumer lag and dead letters are always counted in full. Counting stops at 200,
 With `relay_source = "message"`, unpublished events exist only in PostgreSQL's write-ahead log, where they cannot be counted.
 Monitor `bothends_outbox_retained_bytes` and `bothends_relays_alive` instead.
 
-In this table, a *held* key is a key whose messages are blocked by a dead letter. A *manifest* is a producer's list of published
-events, which consumers use to [detect lost events](../how-to/lost-events.md).
+A *manifest* is a producer's list of published events, which consumers use to [detect lost events](../how-to/lost-events.md). If
+`bothends_events_missing` is absent, losses are unknown, which does not mean that there are none.
 
 {_table(OF_DATABASES)}
 

@@ -1,4 +1,8 @@
-"""Lists the handlers, tasks and jobs that are running now."""
+"""Lists the handlers, tasks and jobs that are running now.
+
+On PostgreSQL, a worker's host is known by its name and boot id. Machines that were resumed from one memory snapshot share a
+boot id, so they are told apart only if their host names differ.
+"""
 
 from collections.abc import Collection, Sequence
 from datetime import datetime, timedelta

@@ -7,6 +7,8 @@ No table stores this tree. An event is linked to its cause in three ways:
 - Replies, Celery calls and events with a chosen id name their cause. The outboxes, the table of Celery calls and the broker's
   log are searched for it.
 
+An event that a handler adds without its ``ctx``, a Celery call from a batch, and anything that a Celery task adds have no link.
+
 The search goes through the tree level by level, and looks up all ids of a level together.
 """
 

@@ -87,6 +87,7 @@ class SentryReporter(NamedTuple):
         isolation.clear_breadcrumbs()
         isolation.set_new_propagation_context()
         current.clear_breadcrumbs()
+        # Version 3 of the SDK renames the scope after each span that has no parent. A dead letter's event keeps this name.
         current.set_transaction_name(name, source="task")
         known = {field: value for field, value in fields.items() if value is not None}
         isolation.set_context("bothends", known)

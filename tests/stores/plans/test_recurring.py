@@ -36,7 +36,7 @@ READ_WHOLE = {
     r"^delete from \S+(resent_keys|redrive_jobs)": "no index has the age of these rows, which only operators' acts make",
     r"key > \S+ and closed is null and alarm_at": "`sagas list --stuck` goes through the open instances by key",
 }
-"""The statements that ``docs/reference/health.md`` admits to read more, each with the reason."""
+"""The statements that may read more, each with the reason. ``docs/reference/health.md`` names those that users can notice."""
 READ_WHOLE_IF_GENERIC = r"limit p_most \+ 1|k.lease_until is not null"
 """A generic plan may read all keys that wait: in ``inbox_admit``, which only a migration can change, and, until the table has
 statistics, to renew leases."""
