@@ -584,6 +584,12 @@ def test_the_end_of_the_brokers_records_is_that_of_their_topic(bothends, url):
 
 
 @only_on("sqlite")
+@pytest.mark.parametrize("data", ["Idempotency-Key", "--effect"])
+def test_it_names_the_results_that_nothing_ties_to_a_key(shop, data):
+    assert any(data in one["what"] for one in shop.erase(KEY)["out_of_reach"])
+
+
+@only_on("sqlite")
 def test_it_says_that_a_queue_cannot_be_searched(shop, monkeypatch):
     def unsearched():
         return {one["topic"] for one in shop.erase(KEY)["out_of_reach"] if "cannot be searched" in one["what"]}

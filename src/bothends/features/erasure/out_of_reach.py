@@ -56,6 +56,11 @@ def out_of_reach(search: ErasureKeySearch, *, has_erased: bool) -> list[Unerased
             "results of inbox.add, and those of earlier releases, whose event is no longer in any table or topic",
             "until they are purged",
         ),
+        UnerasedDataLocation(
+            "responses stored for an Idempotency-Key, and results that inbox.add has stored under another id or source",
+            "until they are purged",
+        ),
+        UnerasedDataLocation("results given with --effect to a redrive job that is still running", "until they are purged"),
         UnerasedDataLocation("backups, replicas' archives, logs and traces", "by their own retention"),
         UnerasedDataLocation(
             "your own tables, events with another key or none, and other applications' databases", "until you erase them there"
