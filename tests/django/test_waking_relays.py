@@ -48,8 +48,12 @@ assert callbacks == []
 TestCase._rollback_atomics(blocks)
 
 wakeup._send = lambda path: 1 / 0
-with transaction.atomic():
+called = []
+with TestCase().assertLogs("bothends", "WARNING") as logged, transaction.atomic():
+    transaction.on_commit(lambda: called.append(True))
     outbox.add(OrderPlaced("committed all the same"))
+[line] = logged.output
+assert "relay_not_woken" in line and "ZeroDivisionError" in line and called == [True], line
 relay.close()
 """
 TASKS = """

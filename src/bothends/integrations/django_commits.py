@@ -1,10 +1,12 @@
 """Makes the commit of a Django transaction wake the relays on this machine. It imports nothing of Django."""
 
-from contextlib import suppress
 from typing import Any
 
 from bothends.base.system.wakeup import database_of, notify
 from bothends.stores.django_connections import url_of
+from bothends.telemetry import logs
+
+_log = logs.get("outbox")
 
 
 class _WakeRelaysCallback:
@@ -17,9 +19,11 @@ class _WakeRelaysCallback:
 
     def __call__(self) -> None:
         # The transaction is committed, so an error must neither reach the caller nor cancel the other callbacks.
-        with suppress(Exception):
+        try:
             for schema, runtime_dir in self.outboxes:
                 notify(database_of(url_of(self._connection), schema), runtime_dir)
+        except Exception as error:
+            _log.warning("relay_not_woken", error=error, effect="the events are committed, and wait for a relay's next poll")
 
 
 def wake_after_commit(connection: Any, schema: str, runtime_dir: str | None) -> None:
