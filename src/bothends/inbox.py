@@ -32,6 +32,7 @@ from bothends.stores.caller_transaction import (
 )
 from bothends.stores.common.markers import StandaloneInboxKey, StandaloneInboxSteps
 from bothends.stores.steps import Steps, run
+from bothends.telemetry import logs
 
 if TYPE_CHECKING:
     from bothends.base.config.resolving import DeclaredServiceSettings
@@ -46,6 +47,7 @@ RESULT_MAX = 1_048_576
 """The most bytes in a stored result."""
 _NAME_MAX = 255
 _STATES: dict[str, InboxState] = {"p": "processed", "k": "parked", "d": "dead", "x": "dead"}
+_log = logs.get("inbox")
 
 
 class Inbox:
@@ -217,6 +219,7 @@ class Inbox:
 
     def _decorate(self, begin: Callable[[], Any], adding: Callable[..., _KeyAndWork], function: Callable[..., Any]) -> Any:
         outer = _without_transaction(function)
+        has_warned = False
 
         @functools.cache
         def returned() -> Any:  # at the first call, since the type may be defined after the function
@@ -228,6 +231,17 @@ class Inbox:
             bound.apply_defaults()
             return adding(*bound.arguments.values())
 
+        def warn_if_untyped(key: StandaloneInboxKey, value: object) -> None:
+            nonlocal has_warned
+            if not has_warned and returned() is Any and not _is_plain_json(value):
+                has_warned = True
+                _log.warning(
+                    "inbox_result_untyped",
+                    consumer=key.consumer,
+                    effect=f"a duplicate gets plain JSON values instead of this {type(value).__name__}",
+                    do="annotate the return type of the inbox.once function",
+                )
+
         def plain(*arguments: Any, **named: Any) -> Any:
             key, add = plan(arguments, named)
             with NonSuppressingWrapper(manager := begin()) as tx:
@@ -236,6 +250,7 @@ class Inbox:
                     return self._join(tx, functools.partial(_reading, key, returned(), optional=True))
                 value = function(tx, *arguments, **named)
                 self._join(tx, functools.partial(_finishing, key, value, returned()))
+                warn_if_untyped(key, value)
                 return value
 
         async def awaited(*arguments: Any, **named: Any) -> Any:
@@ -246,6 +261,7 @@ class Inbox:
                     return await self._join_async(tx, functools.partial(_reading, key, returned(), optional=True))
                 value = await function(tx, *arguments, **named)
                 await self._join_async(tx, functools.partial(_finishing, key, value, returned()))
+                warn_if_untyped(key, value)
                 return value
 
         wrapper: Any = functools.wraps(function)(awaited if inspect.iscoroutinefunction(function) else plain)
@@ -349,6 +365,15 @@ def _finishing(key: StandaloneInboxKey, value: object, result_type: Any, markers
         )
     if value is not None:
         yield from _setting(key, _stored(value, result_type), markers)  # a worker has just taken over the consumer
+
+
+def _is_plain_json(value: object) -> bool:
+    """Returns whether a value that has been stored as JSON is still equal when it is read without a type."""
+    if isinstance(value, dict | frozendict):
+        return all(map(_is_plain_json, value.values()))
+    if isinstance(value, list):
+        return all(map(_is_plain_json, value))
+    return value is None or isinstance(value, str | int | float)
 
 
 def _without_transaction(function: Callable[..., Any]) -> inspect.Signature:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from datetime import timedelta
+from decimal import Decimal
 from typing import Annotated, Any
 
 import asyncpg
@@ -88,6 +89,32 @@ def test_a_function_that_rolls_back_cannot_commit_without_its_row(engine: Engine
 
     with pytest.raises(HandlerEndedTransaction):
         invoice("m1")
+
+
+async def test_a_result_that_a_duplicate_would_get_as_another_type_is_logged_once(
+    engine: Engine, service: Service, caplog: pytest.LogCaptureFixture
+) -> None:
+    other = create_async_engine(engine.url.set(drivername=engine.url.drivername.replace("sqlite", "sqlite+aiosqlite")))
+
+    @service.inbox.once("invoices", begin=engine.begin, id=str)
+    def annotated(tx: Any, id: str) -> Decimal:
+        return Decimal("1.50")
+
+    @service.inbox.once("invoices", begin=other.begin, id=str)
+    async def awaited(tx: Any, id: str):
+        return 7, 8
+
+    once = service.inbox.once("invoices", begin=engine.begin, id=str)
+    as_json, with_decimal = once(lambda tx, id: {"a": [1, 2.5, "b", None]}), once(lambda tx, id: {"a": [Decimal("1.50")]})
+    try:
+        assert (annotated("m1"), as_json("m2")) == (annotated("m1"), as_json("m2"))
+        assert "inbox_result_untyped" not in caplog.text
+        assert [with_decimal(id) for id in ("m3", "m4", "m3")] == [{"a": [Decimal("1.50")]}] * 2 + [{"a": ["1.50"]}]
+        assert caplog.text.count("inbox_result_untyped") == 1
+        assert [await awaited("m5"), await awaited("m5")] == [(7, 8), [7, 8]]
+        assert caplog.text.count("inbox_result_untyped") == 2
+    finally:
+        await other.dispose()
 
 
 @pytest.mark.parametrize("function", [lambda: None, lambda self, tx: None, lambda *, tx: None])
