@@ -105,66 +105,59 @@ def test_the_headers_of_dead_letters() -> None:
     assert named(rows("envelope.md", "Dead letter headers")) == set(HEADERS)
 
 
+def constant(name: str) -> int:
+    return int(pkgutil.resolve_name(f"bothends.{name}"))
+
+
 def test_the_limits_are_those_of_the_code() -> None:
-    """Rows are in the order of these constants. None stands for a limit that has no constant."""
-    found = [int(re.findall(r"\d[\d,]*", row[1])[0].replace(",", "")) for row in rows("limits.md") if row[1] != "Limit"]
-    constants = [
-        "engine.handling.running.once.RESULT_MAX",
-        "core.error_texts.ERROR_MAX",
-        "service.requests.request._ID_BYTES_MAX",
-        "service.requests.request._TIMEOUT_MAX_S",
-        "service.requests.caller.IN_FLIGHT_MAX",
-        "inbox.RESULT_MAX",
-        None,
-        "endpoints.calls.RESPONSE_MAX",
-        None,
-        None,
-        "brokers.rabbitmq.messages._HEADERS_MAX",
-        "brokers.rabbitmq.messages._SHORT_MAX",
-        "brokers.rabbitmq.publishing._PUBLISHERS_MAX",
-        None,
-        *[None] * 6,
-        "core.redaction.BODY_MAX",
-        "core.redaction.SEARCHED_MAX",
-        "core.redaction._PATH_MAX",
-        "base.config.resolving._FILE_MAX",
-        "cli.bodies.BODY_MAX",
-        "cli.dead_screen._BODY_MAX",
-        "admin.diffs._EXACT_MAX",
-        "stores.operations.queries.SCAN_MAX",
-        "stores.operations.queries.COUNT_MAX",
-        "admin.dead_letters.LIST_MAX",
-        "stores.common.running.MARKERS_MAX",
-        "engine.repairs.redrive_jobs.JOB_MAX",
-        "web.inputs.REQUEST_MAX",
-        "web.bodies.SHOWN_MAX",
-        "admin.dead_letters.LIST_MAX",
-        "web.views._READ_MAX",
-        *[None] * 5,
-        "features.lost_events.resend_rows.OTHERS_MAX",
-        None,
-        "admin.resets.LOOKED_AT_MAX",
-        "stores.restores.RECENT_S",
-        None,
-        None,
-        "django.testing_orm._CALLBACKS_MAX",
-    ]
-    written = {name: number for name, number in zip(constants, found[9:], strict=True) if name}
-    assert written == {name: pkgutil.resolve_name(f"bothends.{name}") for name in written}
-    sqs, service_bus, pubsub, mqtt = (SCHEMES[name].size for name in ("sqs", "servicebus", "pubsub", "mqtt"))
-    assert found[23:28] == [sqs.bytes, service_bus.bytes, service_bus.head_bytes, pubsub.head_bytes, mqtt.head_bytes]
-    assert [found[28], found[-3]] == [
-        pkgutil.resolve_name("bothends.brokers.database._KEEP_MAX_S") / 86_400,
-        LIMITS.event_bytes,
-    ]
-    assert found[:9] == [
-        LIMITS.event_bytes,
-        LIMITS.key_bytes,
-        LIMITS.topic_chars,
-        LIMITS.type_chars,
-        LIMITS.id_chars,
-        LIMITS.header_name_chars,
-        LIMITS.headers,
-        LIMITS.attribute_bytes,
-        LIMITS.delay.days,
-    ]
+    """Each row that has a constant is compared with it. The rows without one are listed as None."""
+    found = {row[0]: int(re.findall(r"\d[\d,]*", row[1])[0].replace(",", "")) for row in rows("limits.md") if row[1] != "Limit"}
+    expected = {
+        "Body, key and headers together": LIMITS.event_bytes,
+        "Key": LIMITS.key_bytes,
+        "Topic name": LIMITS.topic_chars,
+        "Type": LIMITS.type_chars,
+        "Id, source or content type": LIMITS.id_chars,
+        "Header name": LIMITS.header_name_chars,
+        "Number of headers": LIMITS.headers,
+        "Subject or correlation id": LIMITS.attribute_bytes,
+        "`delay` or `deliver_at`": LIMITS.delay.days,
+        "Key and headers on RabbitMQ": constant("brokers.rabbitmq.messages._HEADERS_MAX"),
+        "Whole event on SQS": SCHEMES["sqs"].size.bytes,
+        "Whole event on Service Bus": SCHEMES["servicebus"].size.bytes,
+        "Key and headers on Service Bus": SCHEMES["servicebus"].size.head_bytes,
+        "Key and headers on Pub/Sub": SCHEMES["pubsub"].size.head_bytes,
+        "Key and headers on MQTT": SCHEMES["mqtt"].size.head_bytes,
+        "Result of a `ctx.once` call": constant("engine.handling.running.once.RESULT_MAX"),
+        "Result stored through `service.inbox`": constant("inbox.RESULT_MAX"),
+        "One-line error text of a failed message": constant("core.error_texts.ERROR_MAX"),
+        "`id` of an `ask` call": constant("service.requests.request._ID_BYTES_MAX"),
+        "`timeout_s` of an `ask` call": constant("service.requests.request._TIMEOUT_MAX_S"),
+        "A service's waiting `ask` calls in one process": constant("service.requests.caller.IN_FLIGHT_MAX"),
+        "Request body of an idempotent HTTP route": None,
+        "Response body of an idempotent HTTP route": constant("endpoints.calls.RESPONSE_MAX"),
+        "Idempotency key of an HTTP or gRPC request": None,
+        "Id of an incoming webhook": None,
+        "One redrive from the command line": constant("admin.dead_letters.LIST_MAX"),
+        "One redrive from the dashboard": constant("engine.repairs.redrive_jobs.JOB_MAX"),
+        "Counts of parked messages or their keys": constant("stores.operations.queries.SCAN_MAX"),
+        "Other counts, except lag and open dead letters in `bothends status`": constant("stores.operations.queries.COUNT_MAX"),
+        "Body that `bothends dead show` prints": constant("cli.dead_screen._BODY_MAX"),
+        "New body for `bothends dead edit` or `bothends keys replace`": constant("cli.bodies.BODY_MAX"),
+        "Body that the dashboard displays": constant("web.bodies.SHOWN_MAX"),
+        "The dashboard's CSV export": constant("admin.dead_letters.LIST_MAX"),
+        "Records of each partition that the dashboard searches": constant("web.views._READ_MAX"),
+        "Dead letters whose order the dashboard checks before a redrive": None,
+        "A database query in the dashboard": None,
+        "A dashboard login": None,
+        "Message body": constant("core.redaction.BODY_MAX"),
+        "Error text or log line": constant("core.redaction.SEARCHED_MAX"),
+        "Newer events with the same key as a [resent event](../how-to/lost-events.md)": constant(
+            "features.lost_events.resend_rows.OTHERS_MAX"
+        ),
+        "Records that `bothends consumers reset` skips": constant("admin.resets.LOOKED_AT_MAX"),
+        "An event's wait in the outbox during a restore, upgrade or failover, or before `--adopt`": constant(
+            "stores.restores.RECENT_S"
+        ),
+    }
+    assert found == {row: found[row] if limit is None else limit for row, limit in expected.items()}
