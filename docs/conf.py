@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 import shutil
+from html import escape, unescape
 from importlib import metadata
+from itertools import cycle
 from pathlib import Path
 from posixpath import normpath
 
@@ -17,7 +19,7 @@ root_doc = "README"
 include_patterns = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "docs/**", "examples/**/*.md"]
 exclude_patterns = [".*", "bench", "build", "dist", "scripts", "src", "tests", "**/__pycache__"]
 extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon"]
-autodoc_default_options = {"members": True, "member-order": "bysource"}
+autodoc_member_order = "bysource"
 autodoc_preserve_defaults = True
 maximum_signature_line_length = 100
 add_module_names = False
@@ -33,6 +35,10 @@ html_show_sourcelink = False
 
 _GROUP = re.compile(r'<p class="caption"[^>]*>(.*?)</p>(.*?)(?=<p class="caption"|\Z)', re.DOTALL)
 """A caption of the menu, and its list."""
+_TABLE = re.compile(r'<table class="docutils.*?</table>', re.DOTALL)
+_CODE_WORD = re.compile(r'<span class="pre">([^<]*)</span>')
+_PIECE = re.compile(r".{1,22}$|.{1,21}[_./,=(?:-]|.+?(?:[_./,=(?:-]|$)")
+"""As much of a word of code as fits a narrow column, up to a punctuation mark."""
 
 
 def _menu(caption: str, pages: list[str]) -> str:
@@ -63,6 +69,21 @@ def fold_menu(app: Sphinx, name: str, template: str, context: dict[str, object],
     context["furo_navigation_tree"] = _GROUP.sub(fold, str(context["furo_navigation_tree"]))
 
 
+def fit_tables(app: Sphinx, name: str, template: str, context: dict[str, object], doctree: object) -> None:
+    """Lets long words of code wrap in tables, and gives each cell the heading of its column, which site.css shows on a phone."""
+
+    def wrap(word: re.Match[str]) -> str:
+        return "<wbr>".join(f'<span class="pre">{escape(piece)}</span>' for piece in _PIECE.findall(unescape(word[1])))
+
+    def fit(table: re.Match[str]) -> str:
+        headings = cycle(re.sub(r"<.*?>", "", cell) for cell in re.findall(r"<th\b.*?</th>", table[0], re.DOTALL))
+        labelled = re.sub(r"<td\b", lambda _: f'<td data-heading="{escape(unescape(next(headings, "")))}"', table[0])
+        return _CODE_WORD.sub(wrap, labelled)
+
+    if "body" in context:
+        context["body"] = _TABLE.sub(fit, str(context["body"]))
+
+
 def copy_front_page(app: Sphinx, error: Exception | None) -> None:
     """Makes index.html, which web servers look for."""
     if error is None and app.builder.name == "html":
@@ -72,4 +93,5 @@ def copy_front_page(app: Sphinx, error: Exception | None) -> None:
 def setup(app: Sphinx) -> None:
     app.connect("source-read", add_menu)
     app.connect("html-page-context", fold_menu, priority=900)  # after the theme has made the menu
+    app.connect("html-page-context", fit_tables)
     app.connect("build-finished", copy_front_page)

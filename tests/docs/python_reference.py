@@ -34,17 +34,16 @@ def with_tables(page: str) -> str:
 
 
 def _with_members(directive: re.Match[str]) -> str:
-    """Names the members that the site shows, which otherwise are all without an underscore."""
+    """Names the members that the site shows. It shows no others."""
     kind, module, name, _, options = directive.groups()
-    if kind != "class" or ":no-members:" in options:
+    if kind not in ("class", "exception") or ":no-members:" in options:
         return directive[0]
     found = pkgutil.resolve_name(f"{module}:{name}")
     owners = found.__mro__ if ":inherited-members:" in options else [found]
     there = dict.fromkeys(member for owner in owners for member in _documentable(owner))
     members = [one for one in there if one in PUBLIC.get(f"{module}.{name}", ()) and not one.startswith("_")]
-    kept = re.sub(r" +:(exclude-)?members:.*\n", "", options)
-    hidden = ", ".join(sorted(one for one in there if not one.startswith("_")))
-    option = f"   :members: {', '.join(members)}\n" if members else f"   :exclude-members: {hidden}\n" if hidden else ""
+    kept = re.sub(r" +:members:.*\n", "", options)
+    option = f"   :members: {', '.join(members)}\n" if members else ""
     return directive[0].removesuffix(options) + kept + option
 
 

@@ -460,7 +460,7 @@ is removed, except for `group_prefix`. Settings with a fixed list of choices, su
 
 Settings that are measured in seconds or days, and command-line options that take a duration, accept a number followed by a
 unit: `ms`, `s`, `m` or `min`, `h` or `d`. Examples are {EXAMPLES}. If you give a setting a number without a unit, the
-unit in the table below applies. The options `--outage`, `--within` and `--until` have no default unit, so a duration for these
+unit in its description applies. The options `--outage`, `--within` and `--until` have no default unit, so a duration for these
 options must include one.
 
 ## Misnamed TOML tables
@@ -473,9 +473,6 @@ A misnamed TOML table is an error if it is clearly meant for one of your service
 `bothends.toml`.
 
 ## All settings
-
-| Setting | Variable | Accepts | Default | Meaning |
-| --- | --- | --- | --- | --- |
 """
 _OTHER_VARIABLES = """
 ## Other environment variables
@@ -488,12 +485,13 @@ any service is loaded.
 
 def reference() -> str:
     """Makes the text of docs/reference/settings.md from the table."""
-    rows = []
+    sections = []
     for setting in DECLARED.values():
         default = "none" if setting.default is None else f"`{setting.default}`" if setting.default != "" else "empty"
         variable = f"BOTHENDS_{setting.name.upper()}"
-        rows.append(f"| `{setting.name}` | `{variable}` | {setting.wants()} | {default} | {setting.doc} |\n")
-    return _INTRODUCTION + "".join(rows) + _OTHER_VARIABLES
+        facts = f"`{variable}` accepts {setting.wants()}. Default: {default}."
+        sections.append(f"\n### `{setting.name}`\n\n{setting.doc}\n\n{facts}\n")
+    return _INTRODUCTION + "".join(sections) + _OTHER_VARIABLES
 
 
 if __name__ == "__main__":
