@@ -70,7 +70,7 @@ def fold_menu(app: Sphinx, name: str, template: str, context: dict[str, object],
 
 
 def fit_tables(app: Sphinx, name: str, template: str, context: dict[str, object], doctree: object) -> None:
-    """Lets long words of code wrap in tables, and gives each cell the heading of its column, which site.css shows on a phone."""
+    """Lets long words of code wrap in tables, and labels each cell with the heading of its column for narrow windows."""
 
     def wrap(word: re.Match[str]) -> str:
         return "<wbr>".join(f'<span class="pre">{escape(piece)}</span>' for piece in _PIECE.findall(unescape(word[1])))
