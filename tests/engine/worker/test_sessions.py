@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import warnings
+from importlib import import_module
 from typing import Any
 
 import pytest
 from sqlalchemy import NullPool, create_engine, text
+from sqlalchemy.event import listen
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
 
@@ -94,6 +96,46 @@ def test_session_commit_only_flushes_and_warns_once(desk: Desk, sku: str) -> Non
     assert (warning.filename, warning.lineno) == (__file__, handler.__code__.co_firstlineno + 2)
     assert amount(desk, f"{sku}-a") == amount(desk, f"{sku}-c") == [(1,)]
     assert amount(desk, f"{sku}-bad") == []
+
+
+@pytest.mark.parametrize("target", ["factory", "session"])
+def test_an_after_commit_listener_is_not_called_and_the_worker_warns_once(desk: Desk, sku: str, target: str) -> None:
+    called: list[Session] = []
+    factory = sessionmaker()
+
+    def after_commit(session: Session) -> None:
+        called.append(session)
+
+    def handler(event: Placed, ctx: Context[Session]) -> None:
+        if target == "session":
+            listen(ctx.session, "after_commit", after_commit, once=True)
+        ctx.session.add(Stock(sku=f"{sku}-{event.order}", amount=1))
+
+    if target == "factory":
+        listen(factory, "after_commit", after_commit)
+    with_factory(desk, factory).declare(handler)
+    with warnings.catch_warnings(record=True) as said:
+        warnings.simplefilter("always")
+        assert desk.deliver(desk.record("1", "a"), desk.record("2", "b")) == ["processed", "processed"]
+    assert called == []
+    assert [w.category for w in said if "after_commit" in str(w.message)] == [RuntimeWarning]
+
+
+async def test_only_the_applications_after_commit_listeners_cause_a_warning(desk: Desk) -> None:
+    import_module("bothends.integrations.sessions")  # registers a listener on every session
+
+    async def handler(event: Placed, ctx: AsyncContext[AsyncSession]) -> None:
+        session = ctx.session.sync_session
+        if event.order == "listens":
+            listen(session, "after_commit", lambda _: None)
+
+    with_factory(desk, async_sessionmaker()).declare(handler)
+    with warnings.catch_warnings(record=True) as said:
+        warnings.simplefilter("always")
+        assert await deliver_async(desk, desk.record("1", "a")) == ["processed"]
+    assert [w for w in said if "after_commit" in str(w.message)] == []
+    with pytest.warns(RuntimeWarning, match="after_commit"):
+        assert await deliver_async(desk, desk.record("2", "listens")) == ["processed"]
 
 
 async def test_the_warning_of_commit_names_the_line_of_a_coroutine_too(desk: Desk, sku: str) -> None:

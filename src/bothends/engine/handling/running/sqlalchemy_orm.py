@@ -98,6 +98,12 @@ def _flush_as_before_commit(session: Session, connection: Connection) -> None:
         open_savepoint.commit()
 
 
+def _has_after_commit_listener(session: Session) -> bool:
+    """Returns whether the application listens to ``after_commit``. bothends itself does so on every session."""
+    listeners = session.dispatch.after_commit
+    return any(getattr(listener, "__module__", None) != "bothends.integrations.sessions" for listener in listeners)
+
+
 def _set_up_engine(engine: Engine) -> None:
     from sqlalchemy import event
 
@@ -206,7 +212,7 @@ class _ConnectionSnapshot:
 
 class _SqlalchemyOrmBase(OrmAdapter):
     """The base class of the SQLAlchemy adapters, which create sessions on the worker's connection. Warns once when a handler
-    calls ``session.commit()``, which only flushes there."""
+    calls ``session.commit()``, which only flushes there, and once when its session has an ``after_commit`` listener."""
 
     _engine: Any
     _snapshot: _ConnectionSnapshot
@@ -216,6 +222,7 @@ class _SqlalchemyOrmBase(OrmAdapter):
         self._factory = factory
         self._url = url
         self._warned = False
+        self._warned_of_listener = False
 
     def attachment(self) -> object:
         return self._engine
@@ -231,6 +238,17 @@ class _SqlalchemyOrmBase(OrmAdapter):
         session.join_transaction_mode = "rollback_only"  # in the other modes, closing the session rolls its writes back
         vars(session)["close"] = lambda: None  # `with session:` must not drop the changes that are not flushed yet
         vars(session)["_bothends_on_commit"] = self._warn_of_session_commit
+
+    def _finish_session(self, session: Session, connection: Connection) -> None:
+        _flush_as_before_commit(session, connection)
+        if not self._warned_of_listener and _has_after_commit_listener(session):
+            self._warned_of_listener = True
+            warnings.warn(
+                f"consumer {self._consumer}: a handler's session has an after_commit listener, which the worker does not call "
+                "when it commits; if the listener's work must also follow a handler's writes, emit an event for it",
+                RuntimeWarning,
+                stacklevel=1,
+            )
 
     def _disable_session(self, session: Session) -> None:
         """Makes a closed session unusable. Otherwise a later use would join the transaction again, during another message's
@@ -284,7 +302,7 @@ class SqlalchemyOrm(_SqlalchemyOrmBase):
 
     def finish(self) -> None:
         if self._session is not None and self._joined_connection is not None:
-            _flush_as_before_commit(self._session, self._joined_connection)
+            self._finish_session(self._session, self._joined_connection)
 
     def release(self) -> None:
         session, self._session = self._session, None
@@ -334,7 +352,7 @@ class AsyncSqlalchemyOrm(_SqlalchemyOrmBase):
 
     async def finish(self) -> None:
         if self._session is not None and self._joined_connection is not None:
-            await self._session.run_sync(_flush_as_before_commit, cast("Connection", self._joined_connection.sync_connection))
+            await self._session.run_sync(self._finish_session, cast("Connection", self._joined_connection.sync_connection))
 
     async def release(self) -> None:
         session, self._session = self._session, None
