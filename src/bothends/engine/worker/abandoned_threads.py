@@ -1,7 +1,8 @@
 """Watches the abandoned threads of one consumer, whose handlers have run past their timeout.
 
 If the run has a transaction, that is rolled back, so the retry may run while the old thread still exists. Such threads matter
-only when they pile up, or are overdue (``overdue_runs.py``).
+only when they pile up, or are overdue (``overdue_runs.py``). On SQLite, a thread that hangs in a function registered with
+``create_function`` keeps the database locked until that function returns.
 
 A run without a transaction must not overlap its retry, so the slot that has taken over the work item waits until the thread
 has ended or counts as stuck. A thread that is stuck inside ``ctx.once`` gets much longer before its process retires, and

@@ -2,6 +2,9 @@
 
 ``stores/outages/circuit.py`` and ``features/outages/unavailability.py`` have the rules. Each circuit has two wait queues: one
 for keys that have not been tried, from which probes are taken first, and one for keys that have failed.
+
+Other workers may keep calling the system for a second after a circuit has opened. Until it opens, failing messages and the
+later messages of their keys count towards ``parked_max``.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 """Wakes the first keys of a consumer's wait queues, as far as their gates have capacity. That is only a hint: the gates decide
-again when a key runs."""
+again when a key runs. While keys wait, this costs each worker about eight SQL statements a second for their consumer."""
 
 from typing import NamedTuple
 
@@ -9,7 +9,8 @@ from bothends.stores.common.wait_queues import WOKEN_MAX
 from bothends.stores.steps import Steps
 
 WAIT_QUEUES_MAX = 200
-"""The number of wait queues that one call examines. The next call continues after them."""
+"""The number of wait queues that one call examines. The next call continues after them. So with 100,000 waiting
+values of ``by``, a message may start half a minute late."""
 _AGAIN_S = 0.05
 _WITHOUT_GATE = ParkedKeyReleaseQuota(WOKEN_MAX, _AGAIN_S)
 
