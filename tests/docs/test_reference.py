@@ -152,6 +152,7 @@ def test_the_limits_are_those_of_the_code() -> None:
         "A dashboard login": None,
         "Message body": constant("core.redaction.BODY_MAX"),
         "Error text or log line": constant("core.redaction.SEARCHED_MAX"),
+        "Nested field names that lead to a value": constant("core.redaction._PATH_MAX"),
         "Newer events with the same key as a [resent event](../how-to/lost-events.md)": constant(
             "features.lost_events.resend_rows.OTHERS_MAX"
         ),
