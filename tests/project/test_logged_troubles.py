@@ -123,8 +123,15 @@ WARNINGS = {
     "workers_not_watched",
 }
 """Lasting warnings that keep no message waiting. ``health`` shows each under its own name, and stays green."""
-ONLY_LOGGED = {"circuit_value_unreadable", "memory_limit_too_low", "never_replaced", "order_not_promised", "protobuf_unchecked"}
-"""Tell of a check that was left out for a type of message, or of a setting that ``doctor`` reports or that is
+ONLY_LOGGED = {
+    "after_commit_not_called",
+    "circuit_value_unreadable",
+    "memory_limit_too_low",
+    "never_replaced",
+    "order_not_promised",
+    "protobuf_unchecked",
+}
+"""Tell of a check that was left out for a type of message, or of a setting or listener that ``doctor`` reports or that is
 not applied as given."""
 
 

@@ -99,7 +99,7 @@ def test_session_commit_only_flushes_and_warns_once(desk: Desk, sku: str) -> Non
 
 
 @pytest.mark.parametrize("target", ["factory", "session"])
-def test_an_after_commit_listener_is_not_called_and_the_worker_warns_once(desk: Desk, sku: str, target: str) -> None:
+def test_an_after_commit_listener_is_not_called_and_the_worker_warns_once(desk: Desk, sku: str, target: str, caplog) -> None:
     called: list[Session] = []
     factory = sessionmaker()
 
@@ -114,14 +114,13 @@ def test_an_after_commit_listener_is_not_called_and_the_worker_warns_once(desk: 
     if target == "factory":
         listen(factory, "after_commit", after_commit)
     with_factory(desk, factory).declare(handler)
-    with warnings.catch_warnings(record=True) as said:
-        warnings.simplefilter("always")
+    with warnings.catch_warnings(action="error", category=RuntimeWarning):
         assert desk.deliver(desk.record("1", "a"), desk.record("2", "b")) == ["processed", "processed"]
     assert called == []
-    assert [w.category for w in said if "after_commit" in str(w.message)] == [RuntimeWarning]
+    assert caplog.text.count("after_commit_not_called") == 1
 
 
-async def test_only_the_applications_after_commit_listeners_cause_a_warning(desk: Desk) -> None:
+async def test_only_the_applications_after_commit_listeners_cause_a_warning(desk: Desk, caplog) -> None:
     import_module("bothends.integrations.sessions")  # registers a listener on every session
 
     async def handler(event: Placed, ctx: AsyncContext[AsyncSession]) -> None:
@@ -130,12 +129,10 @@ async def test_only_the_applications_after_commit_listeners_cause_a_warning(desk
             listen(session, "after_commit", lambda _: None)
 
     with_factory(desk, async_sessionmaker()).declare(handler)
-    with warnings.catch_warnings(record=True) as said:
-        warnings.simplefilter("always")
-        assert await deliver_async(desk, desk.record("1", "a")) == ["processed"]
-    assert [w for w in said if "after_commit" in str(w.message)] == []
-    with pytest.warns(RuntimeWarning, match="after_commit"):
-        assert await deliver_async(desk, desk.record("2", "listens")) == ["processed"]
+    assert await deliver_async(desk, desk.record("1", "a")) == ["processed"]
+    assert "after_commit_not_called" not in caplog.text
+    assert await deliver_async(desk, desk.record("2", "listens")) == ["processed"]
+    assert "after_commit_not_called" in caplog.text
 
 
 async def test_the_warning_of_commit_names_the_line_of_a_coroutine_too(desk: Desk, sku: str) -> None:

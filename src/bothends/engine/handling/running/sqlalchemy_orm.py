@@ -19,6 +19,7 @@ from bothends.integrations.calling_line import find_calling_line
 from bothends.integrations.sqlalchemy_import import SqlalchemyListeners
 from bothends.stores.dialect import Dialect
 from bothends.stores.guard import guard_of, too_late
+from bothends.telemetry import logs
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection, Engine
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
     from sqlalchemy.orm import Session, SessionTransaction
 
     from bothends.service import Consumer
+
+_log = logs.get("worker")
 
 
 _FLUSHES_MAX = 100
@@ -243,11 +246,11 @@ class _SqlalchemyOrmBase(OrmAdapter):
         _flush_as_before_commit(session, connection)
         if not self._warned_of_listener and _has_after_commit_listener(session):
             self._warned_of_listener = True
-            warnings.warn(
-                f"consumer {self._consumer}: a handler's session has an after_commit listener, which the worker does not call "
-                "when it commits; if the listener's work must also follow a handler's writes, emit an event for it",
-                RuntimeWarning,
-                stacklevel=1,
+            _log.warning(  # not a Python warning, which would fail the attempt under `-W error`
+                "after_commit_not_called",
+                consumer=self._consumer,
+                effect="the worker does not call the after_commit listeners of a handler's session",
+                do="if a listener's work must also follow a handler's writes, emit an event for it",
             )
 
     def _disable_session(self, session: Session) -> None:
