@@ -8,6 +8,7 @@ import importlib
 import json
 import socketserver
 import ssl
+import subprocess
 import sys
 import threading
 from collections import defaultdict
@@ -35,11 +36,11 @@ class LoopbackServer(socketserver.ThreadingTCPServer):
     allow_reuse_address = True
     request_queue_size = 128
 
-    def __init__(self, handler: type[socketserver.BaseRequestHandler]) -> None:
-        super().__init__(("127.0.0.1", 0), handler, bind_and_activate=False)
+    def __init__(self, handler: type[socketserver.BaseRequestHandler], host: str = "127.0.0.1", port: int = 0) -> None:
+        super().__init__((host, port), handler, bind_and_activate=False)
         self.server_bind()
         self.port = self.server_address[1]
-        self.address = f"127.0.0.1:{self.port}"
+        self.address = f"{host}:{self.port}"
         self.released = threading.Event()
         """Ends the requests that hang."""
         self._thread = threading.Thread(target=self.serve_forever, args=(0.01,))
@@ -56,6 +57,19 @@ class LoopbackServer(socketserver.ThreadingTCPServer):
         super().server_close()
 
 
+def make_certificate(folder: Path, subject: str) -> Path:
+    """Returns a self-signed certificate for ``subject``, such as ``DNS:ann.example``."""
+    command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=test -keyout key -out cert"
+    subprocess.run([*command.split(), "-addext", f"subjectAltName={subject}"], cwd=folder, check=True, capture_output=True)
+    return folder / "cert"
+
+
+def server_context(certificate: Path) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate, certificate.with_name("key"))
+    return context
+
+
 class SmtpServer(LoopbackServer):
     """Requires STARTTLS. ``script`` maps a step to the replies that replace its next normal replies.
 
@@ -65,10 +79,10 @@ class SmtpServer(LoopbackServer):
 
     def __init__(self, certificate: Path) -> None:
         super().__init__(_SmtpSession)
-        self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self.tls.load_cert_chain(certificate, certificate.with_name("key"))
+        self.tls = server_context(certificate)
         self.script: dict[str, list[str]] = defaultdict(list)
         self.mails: list[Any] = []
+        self.hanging = 0
 
     @property
     def recipients(self) -> list[str]:
@@ -107,7 +121,9 @@ class _SmtpSession(socketserver.StreamRequestHandler):
         if data is not None and reply[0] not in "45":
             self.server.mails.append(email.message_from_bytes(data, policy=email.policy.default))
         if reply == "hang":
+            self.server.hanging += 1
             self.server.released.wait(HANG_S)
+            self.server.hanging -= 1
         if reply in ("drop", "hang"):
             raise ConnectionAbortedError
         self.request.sendall(f"{reply}\r\n".encode())
