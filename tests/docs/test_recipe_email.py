@@ -1,6 +1,8 @@
 """The code of the guide "Send email" sends the exact number of mails that the guide promises after each failure."""
 
-import subprocess
+import smtplib
+import sqlite3
+from contextlib import closing
 from datetime import timedelta
 
 import pytest
@@ -8,7 +10,7 @@ import pytest
 from bothends.testing import Harness
 from tests.acceptance.recipes import write_files
 from tests.docs.pages import ROOT
-from tests.docs.recipe_servers import Deployment, SmtpServer, add, edit, elapsed_s, importing
+from tests.docs.recipe_servers import Deployment, SmtpServer, add, edit, elapsed_s, importing, make_certificate
 from tests.waiting import HANG_S
 
 ANN, BOB = "ann@example.org", "bob@example.org"
@@ -18,10 +20,7 @@ CROWD = [f"{number}@example.org" for number in range(8)]
 
 @pytest.fixture(scope="module")
 def certificate(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("tls")
-    command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=test -keyout key -out cert"
-    subprocess.run([*command.split(), "-addext", "subjectAltName=IP:127.0.0.1"], cwd=folder, check=True, capture_output=True)
-    return folder / "cert"
+    return make_certificate(tmp_path_factory.mktemp("tls"), "IP:127.0.0.1")
 
 
 @pytest.fixture
@@ -101,6 +100,36 @@ def test_a_failed_write_after_the_mail_does_not_send_it_again(server, tmp_path):
 
 def test_the_stop_timeout_covers_the_handler(page):
     assert f"export BOTHENDS_STOP_TIMEOUT_S={page.mails.timeout_s:g}\n" in (ROOT / "docs/how-to/send-email.md").read_text()
+
+
+def test_only_the_reply_to_the_final_dot_may_take_ten_minutes(server, page, send, monkeypatch):
+    waits, getreply = [], smtplib.SMTP.getreply
+
+    def record_the_timeout(smtp):
+        timeout_s, reply = smtp.sock.gettimeout(), getreply(smtp)
+        waits.append((reply[1], timeout_s))
+        return reply
+
+    monkeypatch.setattr(smtplib.SMTP, "getreply", record_the_timeout)
+    server.script["."] = ["250 queued"]
+    send(ANN)
+    assert [wait for wait in waits if wait[1] != HANG_S] == [(b"queued", 600)]
+    other_steps = len(waits) - 1 + len(["connect", "TLS handshake", "upload"])
+    assert page.mails.timeout_s > 600 + 20 * other_steps
+
+
+def test_with_a_real_worker_an_unconfirmed_mail_delays_no_other(server, page, tmp_path, monkeypatch):
+    """SQLite is the database on which a consumer runs only one handler at a time by default."""
+    url = f"sqlite:///{tmp_path}/shop.db"
+    deployment = Deployment(url, tmp_path, monkeypatch)
+    monkeypatch.setenv("BOTHENDS_BROKER_URL", f"embedded:///{tmp_path}/events.db")
+    server.script["."] = ["hang"]
+    with closing(sqlite3.connect(tmp_path / "shop.db")) as db, db:
+        db.execute("begin")
+        page.mailer.outbox.add_many(db, [page.MailRequested(address, "Hello", "Hello") for address in CROWD])
+    with deployment.running("mailer"):
+        deployment.until(lambda: len(server.recipients) >= len(CROWD))
+        assert (sorted(server.recipients), server.hanging) == (CROWD, 1)
 
 
 def test_a_mail_that_is_always_deferred_is_given_up_after_about_a_day(server, h, send):
