@@ -26,13 +26,15 @@ TABLE = "create table charges (order_id text primary key, charge_id text)"
 
 class Provider(LoopbackServer):
     """The API that the guide describes. The next POST requests fail as ``before`` says, without an effect, or as ``after``
-    says, with their effect. While ``outage`` is set, every request gets that status."""
+    says, with their effect. While ``outage`` is set, every request gets that status. With ``replays_errors``, a failure of
+    ``before`` is stored in ``errors``, and repeated for its idempotency key."""
 
     def __init__(self):
         super().__init__(HttpRequest)
         self.before, self.after, self.outage = [], [], None
         self.statuses = {"empty": "declined", "slow-bank": "pending"}
         self.payments, self.by_key, self.requests = [], {}, []
+        self.replays_errors, self.errors = False, {}
         self._lock = threading.Lock()
 
     def respond(self, request):
@@ -44,10 +46,15 @@ class Provider(LoopbackServer):
             if request.command == "GET":
                 wanted = (url.path, *parse_qs(url.query)["reference"])
                 return request.send(200, {"data": [p for p in self.payments if (p["path"], p["reference"]) == wanted]})
+            key = request.headers["Idempotency-Key"]
+            if key in self.errors:
+                return request.send(self.errors[key])
             if self.before:
                 status, headers = self.before.pop(0)
+                if self.replays_errors:
+                    self.errors[key] = status
                 return request.send(status, headers=headers)
-            payment = self._create(url.path, request.headers["Idempotency-Key"], json.loads(request.body))
+            payment = self._create(url.path, key, json.loads(request.body))
             failure = self.after.pop(0) if self.after else None
         if failure == "hang":
             self.released.wait(HANG_S)
@@ -206,6 +213,39 @@ def test_an_outage_that_outlasts_the_idempotency_key(provider, load, h, order, c
     provider.outage, provider.by_key = None, {}
     h.settle()
     assert (provider.charged, [letter.reason for letter in h.dead]) == (["visa"] * charges, dead)
+
+
+def test_a_release_that_changes_the_path_does_not_charge_again(provider, load, order):
+    page = load("payments")
+    post_once = page.post_once
+
+    def fail_and_move_to_a_new_path(ctx, *arguments):
+        *name, path, body = arguments
+        if ctx.attempt > 1:
+            return post_once(ctx, *name, f"/v2{path}", body)
+        post_once(ctx, *arguments)
+        raise RuntimeError("the handler fails after the charge")
+
+    page.post_once = fail_and_move_to_a_new_path
+    assert order("visa") == ["succeeded"]
+    assert [payment["path"] for payment in provider.payments] == ["/charges"]
+
+
+@pytest.mark.parametrize(
+    ("then", "charged", "dead"),
+    [("completes the charge", ["visa"], []), ("forgets the key", ["visa"], []), ("does nothing", [], ["outcome_unknown"])],
+)
+def test_a_provider_replays_a_stored_500(provider, h, order, then, charged, dead):
+    provider.replays_errors, provider.before = True, [(500, {})]
+    assert (order("visa"), h.dead) == ([], [])
+    [key] = provider.errors
+    if then == "completes the charge":
+        provider._create("/charges", key, {"card": "visa", "reference": key})
+    elif then == "forgets the key":
+        provider.errors.clear()
+    h.advance(timedelta(hours=22)).settle()
+    h.advance(timedelta(hours=2)).settle()
+    assert (provider.charged, [letter.reason for letter in h.dead]) == (charged, dead)
 
 
 def test_an_invalid_request_and_an_unexpected_status_are_dead_letters(provider, h, order):
