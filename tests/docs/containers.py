@@ -85,6 +85,28 @@ def commands(page: Sequence[Block], directory: Path) -> list[list[str]]:
     return [line.split("\0")[:-1] for line in (directory / ".commands").read_text("utf-8").splitlines()]
 
 
+def run_release(page: Sequence[Block], directory: Path, failing: str) -> tuple[int, list[str]]:
+    """Runs the page's release script in a plain ``sh``, where the call that starts with ``failing`` fails. Returns the
+    script's exit status, and its calls of ``docker`` and ``kubectl``."""
+    [script] = [block.text for block in page if block.text.startswith("# release.sh")]
+    stand_ins = """
+    record() { echo "$*"; case "$*" in "$FAILING"*) return 1;; esac; }
+    docker() { record docker "$@"; }
+    kubectl() { record kubectl "$@"; }
+    """
+    variables = {"PATH": PATH, "FAILING": failing}
+    done = subprocess.run(
+        ["sh", "-c", stand_ins + script],
+        cwd=directory,
+        env=variables,
+        text=True,
+        capture_output=True,
+        timeout=HANG_S,
+        check=False,
+    )
+    return done.returncode, done.stdout.splitlines()
+
+
 def build(context: Path) -> tuple[Path, dict[str, str]]:
     """Returns a directory with the files that the Dockerfile copies, and the Dockerfile's variables. The installed bothends
     stands for the wheel."""

@@ -17,8 +17,8 @@ import yaml
 
 from bothends.base.config.settings import Settings
 from bothends.core.stop_times import whole_stop_s
-from tests.docs.containers import Container, Database, build, commands, owned_database, write_files
-from tests.docs.pages import ROOT, blocks
+from tests.docs.containers import Container, Database, build, commands, owned_database, run_release, write_files
+from tests.docs.pages import ROOT, Block, blocks
 from tests.waiting import until
 
 COMPOSE = blocks(ROOT / "docs/how-to/docker-compose.md")
@@ -121,10 +121,14 @@ def test_the_compose_file_handles_an_event_and_passes_its_health_checks(tmp_path
         assert set(compose.services) == {"db", "setup", "relay", "worker", "dashboard"}
         for call in calls:
             match call:
-                case ["pip", "wheel", "--no-deps", _]:
+                case ["pip", "wheel", "--no-deps", _] | ["docker", "compose", "build"]:
                     pass
                 case ["docker", "compose", "up", "--build", "--wait"]:
                     compose.up()
+                case ["docker", "compose", "run", "--rm", name]:  # beside the running processes
+                    compose.exec(name, compose.services[name]["command"])
+                case ["docker", "compose", "up", "--wait"]:  # the image is unchanged, so no container is replaced
+                    assert all(compose.is_healthy(name) for name in ("relay", "worker", "dashboard"))
                 case ["docker", "compose", "exec", "db", *command]:
                     until(lambda: database.query("table reserved"), said=compose.containers["worker"].log)
                     assert compose.exec("db", command).split()[2:] == ["17", "(1", "row)"]
@@ -133,8 +137,6 @@ def test_the_compose_file_handles_an_event_and_passes_its_health_checks(tmp_path
                 case _:
                     pytest.fail(f"this test cannot follow {call}")
         assert_the_token_signs_in(compose.containers["dashboard"], compose.secrets["WEB_TOKEN"])
-        compose.exec("setup", compose.services["setup"]["command"])  # the next release repeats it beside running processes
-        assert all(compose.is_healthy(name) for name in ("relay", "worker", "dashboard"))
 
         grace_s = {name: int(one.get("stop_grace_period", "10s").removesuffix("s")) for name, one in compose.services.items()}
         stop_during_a_handler([compose.containers["worker"]], grace_s["worker"], database)
@@ -143,6 +145,28 @@ def test_the_compose_file_handles_an_event_and_passes_its_health_checks(tmp_path
             compose.containers[name].process.terminate()
             compose.containers[name].succeeds(grace_s[name])
         assert not any(compose.is_healthy(name) for name in ("relay", "worker", "dashboard"))
+
+
+@pytest.mark.parametrize(
+    ("page", "migration", "rollout"),
+    [
+        (COMPOSE, "docker compose run --rm setup", "docker compose up"),
+        (KUBERNETES, "kubectl wait", "kubectl apply -f shop.yaml"),
+    ],
+    ids=["compose", "kubernetes"],
+)
+def test_a_release_stops_at_its_first_failure(page: list[Block], migration: str, rollout: str, tmp_path: Path) -> None:
+    status, calls = run_release(page, tmp_path, failing="nothing")
+    assert status == 0
+    assert [step for call in calls for step in (migration, rollout) if call.startswith(step)] == [migration, rollout]
+    for number, call in enumerate(calls, 1):
+        assert run_release(page, tmp_path, failing=call) == (1, calls[:number])
+
+
+def test_a_release_waits_for_every_deployment(tmp_path: Path) -> None:
+    [manifests] = [block.text for block in KUBERNETES if block.file == "shop.yaml"]
+    waits = {f"kubectl rollout status deployment/{one['metadata']['name']}" for one in yaml.safe_load_all(manifests)}
+    assert waits <= set(run_release(KUBERNETES, tmp_path, failing="nothing")[1])
 
 
 class Cluster:
