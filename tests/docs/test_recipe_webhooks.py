@@ -7,9 +7,9 @@ No test asks a name server, and every connection goes to a loopback server of th
 import asyncio
 import base64
 import socket
+import threading
 import time
 from collections import defaultdict
-from contextlib import ExitStack
 from datetime import timedelta
 from email.utils import formatdate
 from types import SimpleNamespace
@@ -117,10 +117,9 @@ def load(tmp_path, monkeypatch, names):
         if allowed is not None:
             monkeypatch.setenv("WEBHOOK_ALLOW_NETWORKS", allowed)
         outbound = import_module("outbound")
-        stack.enter_context(outbound.LOOKUPS)
         return import_module("sender"), outbound
 
-    with importing(tmp_path) as import_module, ExitStack() as stack:
+    with importing(tmp_path) as import_module:
         yield load
 
 
@@ -237,7 +236,7 @@ def test_the_timeout_ends_a_response_that_never_completes(customers, outbound, h
         request.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: 1000000000\r\n\r\n")
         customers.released.wait(HANG_S)
 
-    outbound.asyncio = SimpleNamespace(timeout=timeout, get_running_loop=asyncio.get_running_loop)
+    outbound.asyncio = SimpleNamespace(timeout=timeout)
     customers.script["ann"] = [stall_in_the_headers, stall_in_the_body]
     assert (send("ann"), h.dead, customers.counts) == ([], [], {"ann": 2})
 
@@ -297,6 +296,13 @@ def test_dead_name_servers_delay_no_other_lookup(customers, page, names):
 
     names["dead.example"] = never_answer
     asyncio.run(deliver())
+
+
+def test_a_lookup_cannot_keep_the_process_from_exiting(outbound, names):
+    threads = []
+    names["ann.example"] = lambda: threads.append(threading.current_thread()) or ["127.0.0.1"]
+    asyncio.run(outbound.resolve("ann.example"))
+    assert [thread.daemon for thread in threads] == [True]
 
 
 # Internal addresses
