@@ -50,8 +50,7 @@ _log = logs.get("django")
 
 
 class _ThreadConnectionReuseFlags(threading.local):
-    """Per-thread state of the connections that Django opens itself. They belong to a thread, and that thread runs the handlers
-    of any consumer."""
+    """Per-thread state of the connections that Django opens itself."""
 
     is_aging = False
     """Whether a Django connection of this thread has stayed open since the last transaction."""
