@@ -172,6 +172,7 @@ class TaskRun:
 def _store(scope: HandlerScope, progress: tasks.DjangoTaskStatusRecord | None) -> None:
     """Stores the outcome of a task call in the handler's transaction, so that it commits with the inbox row."""
     if not scope.begun:
+        # On SQLite this needs the write lock. If another writer holds it beyond the busy timeout, a non-atomic task runs again.
         scope.begin()
     ORM.get().own(scope, lambda admin: tasks.end(admin, *scope.delivery.name, progress))
 

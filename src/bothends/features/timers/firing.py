@@ -32,7 +32,8 @@ _GATHER_S = 0.02
 _TICK_S = 0.001
 """Seconds that are added to a due time. SQLite's clock has only milliseconds, so a timer that is just due could be missed."""
 _LOCKED_S = 0.1
-"""Seconds after which due timers are tried again if none of them could be locked."""
+"""Seconds after which due timers are tried again if none of them could be locked. A timer that overlapping transactions set
+continuously is always locked, so it waits for a gap between them, even beyond its ``at_latest``."""
 RETRY_S = 60.0
 """Seconds until a timer is tried again after the outbox has refused its event."""
 _ALONE_MAX = 50
