@@ -133,6 +133,8 @@ class LostEventDetector:
                     scan.first_left = min(scan.first_left, manifest.id if left else math.inf)
                 scan.after = manifest.id
                 looked_at = looked_at + 1
+        # This pacing makes a very large loss slow to scan. While 400,000 events are missing, others can still be reported for
+        # an hour after they have arrived.
         skips = max(0, min(in_vain, _ABSENT_MAX)) // _IN_VAIN_MAX
         scan.skips = skips if scan.missing or self._progress.has_positions else min(skips, _QUEUE_SKIPS_MAX)
         return bool(scan.after) and not absent

@@ -41,6 +41,8 @@ def make_copies(
             if (row := _find_in_page(page_rows, event)) is None:
                 continue
             # A relay may have published the event and died long before the event was kept, so use the earlier of the two times.
+            # ``first`` goes back to when the event was added. So an event that was delayed for longer than the inbox's
+            # retention becomes a ``maybe_handled`` dead letter when it is resent.
             header = replace(common, first=min(event.first, added_at(row)), overtaken=event.first < selection.whole_since)
             later = _split_for_headers(plan.later(event, place)) if event.key is not None else iter(())
             ids = next(later, [])
