@@ -28,7 +28,10 @@ _DROPPED = failure("dropped", "an upcaster of the receiver drops this version of
 
 
 class RequestReplyHook(HandlerTransactionHook):
-    """Answers the requests that a consumer receives, and skips those whose caller has given up."""
+    """Answers the requests that a consumer receives, and skips those whose caller has given up.
+
+    A deadline is checked only before a run, so a parked request is reported as expired when its turn comes.
+    """
 
     def skip_needless_runs(self, config: ConsumerRuntimeView, deliveries: Sequence[Delivery]) -> Steps[None]:
         for delivery in filter(needs_run, deliveries):
