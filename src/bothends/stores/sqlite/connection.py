@@ -38,7 +38,8 @@ class SqliteWriteThrottle:
     writers get it.
 
     Handlers' connections wait for the end of a gap, and so does a connection that would take the lock twice in a row. Any other
-    connection counts as one of the writers for which the gap is left.
+    connection counts as one of the writers for which the gap is left. Gaps are not shared between processes, so a second worker
+    process can take the lock during them.
     """
 
     def __init__(self, patience_s: float) -> None:
