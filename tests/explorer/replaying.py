@@ -8,6 +8,7 @@ from bothends.explorer.world.boundaries import Fault, FaultPointKind
 
 CRASH_AFTER_CALL = FaultPointKind.CALL, Fault.CRASH_AFTER
 CRASH_AFTER_COMMIT = FaultPointKind.COMMIT, Fault.CRASH_AFTER
+FAILED_CALL = FaultPointKind.CALL, Fault.FAILS
 FAILED_COMMIT = FaultPointKind.COMMIT, Fault.FAILS
 FAILED_STATEMENT = FaultPointKind.SQL, Fault.FAILS
 DUPLICATE = FaultPointKind.DELIVER, Fault.DUPLICATE

@@ -1,7 +1,7 @@
 """Thirty programs with the bugs of public post-mortems, written by a model that knew only the manual of the check.
 
-Each folder in ``blind/`` has ``wrong.py``, its twin ``right.py``, and ``mended.py``, which is ``wrong.py`` with the printed
-remedies and nothing else. ``proof.py`` judges any of them without the explorer, by real kills, threads and failing servers.
+Each folder in ``blind/`` has ``wrong.py``, its twin ``right.py``, and ``mended.py``, which is ``wrong.py`` with only the
+causes of its findings fixed. ``proof.py`` judges any of them without the explorer, by real kills, threads and failing servers.
 """
 
 import json

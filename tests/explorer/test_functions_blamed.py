@@ -1,4 +1,4 @@
-"""A finding blames a fault only for what that fault has done, and its remedy fits what the code does."""
+"""A finding blames a fault only for what that fault has done."""
 
 import pytest
 
@@ -35,26 +35,9 @@ def test_a_call_that_overtakes_a_retry_is_not_blamed_for_coming_first(lite):
 
 
 @pytest.mark.parametrize(
-    ("done", "remedy"), [("paid from orders where id = 7", "begin immediate"), ("count(*) from unsent", "UniqueConstraint")]
+    ("test", "caught"), [("", "()"), (".raise_for_status()", "requests.Timeout")], ids=["status", "timeout"]
 )
-def test_a_unique_constraint_is_the_remedy_only_if_the_code_looks_for_that_row(lite, done, remedy):
-    with lite.connect() as db:
-        db.executescript("drop table unsent; create table unsent (id)")
-    code = f"""
-        def f():
-            if not sql("select {done}"):
-                with engine.begin() as db:
-                    db.exec_driver_sql("update orders set paid = true where id = 7")
-                    db.exec_driver_sql("insert into unsent values (7)")
-    """
-    assert check(lite, code) == ["race"], lite.report
-    assert remedy in lite.report["findings"][0]["remedy"]
-
-
-@pytest.mark.parametrize(
-    ("test", "caught", "remedy"), [("", "()", "raise_for_status"), (".raise_for_status()", "requests.Timeout", "except clause")]
-)
-def test_a_request_is_lost_if_the_code_overlooks_its_status_or_its_timeout(lite, test, caught, remedy):
+def test_a_request_is_lost_if_the_code_overlooks_its_status_or_its_timeout(lite, test, caught):
     code = f"""
         def f():
             try:
@@ -64,7 +47,6 @@ def test_a_request_is_lost_if_the_code_overlooks_its_status_or_its_timeout(lite,
     """
     assert check(lite, code) == ["swallowed"], lite.report
     assert harms(lite) == {"call POST pay.example/charges lost by a swallowed error"}
-    assert remedy in lite.report["findings"][0]["remedy"]
 
 
 @pytest.mark.parametrize("kind", ["def", "async def"])

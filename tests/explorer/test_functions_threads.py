@@ -168,7 +168,6 @@ def test_right_code_with_threads_has_no_finding(lite, name):
 def test_wrong_code_with_threads_is_found(lite, name):
     body, causes = WRONG[name]
     assert causes_of(lite, f"{WORK}def f():\n    {body}") == causes, lite.report
-    assert any("future.result()" in one["remedy"] for one in lite.report["findings"]) == (causes == ["swallowed"])
 
 
 @pytest.mark.parametrize("name", COROUTINES)

@@ -17,12 +17,11 @@ import pytest
 from bothends import ConfigError
 from bothends.explorer import Report, explore
 from bothends.explorer.findings.causes import FindingCause
-from bothends.explorer.findings.remedies import choose_remedy
-from bothends.explorer.findings.traits import RemedySelectionCriteria
+from bothends.explorer.findings.remedies import FOR_LOOPS
 
 
 def printed(cause: FindingCause) -> list[str]:
-    return re.findall("`([^`]+)`", choose_remedy(cause, RemedySelectionCriteria.OWN))
+    return re.findall("`([^`]+)`", FOR_LOOPS.get(cause, cause.remedy))
 
 
 NO_TIMER, ACK = printed(FindingCause.TIMER)

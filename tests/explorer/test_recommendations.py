@@ -1,119 +1,79 @@
-"""Each function gets one recommendation. Code that follows it has no finding."""
-
-import shlex
-
-import pytest
+"""A report gives general advice for each cause, and says what the check has not seen."""
 
 from bothends.explorer import Finding, Report
 from bothends.explorer.findings.causes import FindingCause
-from tests.explorer.programs import causes_of, endings
+from bothends.explorer.findings.remedies import FOR_FUNCTIONS
+from tests.explorer.test_functions import SETTINGS
+from tests.explorer.test_functions_compared import check, says
 
-HEAD = """
-import os, smtplib
-def mail(to):
-    with smtplib.SMTP("mail.test") as server:
-        server.sendmail("shop@shop.test", [to], "Subject: news")
+SHARED_HELPER = """
+    import smtplib
+    def mail(to):
+        with smtplib.SMTP("mail.test") as server:
+            server.sendmail("shop@shop.test", [to], "Subject: news")
+    def f():
+        if sql("insert or ignore into unsent values (1) returning id"):
+            mail("anna@shop.test")
 """
-TABLES = "create table pending (argument)"
-MARKS_FIRST = """
-def f():
-    if sql("insert or ignore into unsent values (1) returning id"):
-        for to in ("anna@shop.test", "bob@shop.test"):
-            try:
-                mail(to)
-            except OSError:
-                pass
-"""
-DELETES_LAST = """
-def f():
-    for (id,) in sql("delete from orders where id = 7 returning id"):
-        os.remove(f"invoice-{id}")
-"""
-WITH_ROWS = """
-def f():
-    with transaction() as db:
-        if db.execute("{claim} returning id").fetchall():
-            db.executemany("insert into pending values (?)", {rows})
-def send():
-    for (argument,) in sql("select * from pending"):
-        {call}(argument)
-        sql("delete from pending where argument = ?", argument)
+WITH_OUTBOX = """
+    def f():
+        with engine.begin() as db:
+            if db.exec_driver_sql("update orders set paid = true where id = 7 and not paid").rowcount:
+                db.exec_driver_sql("insert into unsent values (7)")
+    def send():
+        if sql("select id from unsent"):
+            other.delay(7)
+            sql("delete from unsent")
 """
 
 
-def check(folder, code, *arguments):
-    return causes_of(folder, HEAD + code, *arguments, tables="" if arguments else TABLES)
+def test_the_advice_names_no_line_and_the_report_says_what_was_not_seen(lite):
+    assert check(lite, SHARED_HELPER) == ["marked_early"]
+    assert lite.report["recommendations"] == [
+        {"consumer": "f", "findings": [1], "steps": [FOR_FUNCTIONS[FindingCause.MARKED_EARLY]]}
+    ]
+    assert says(lite, "not_tried", "other callers")
 
 
-def test_mails_to_several_recipients_get_a_row_each(lite):
-    assert len(check(lite, MARKS_FIRST)) > 1
-    [recommendation] = lite.report["recommendations"]
-    assert recommendation["findings"] == list(range(1, len(lite.report["findings"]) + 1))
-    transaction, rows = recommendation["steps"]
-    assert ("one transaction" in transaction, "Give each recipient a row" in rows) == (True, True)
-    assert {finding["remedy"] for finding in lite.report["findings"]} == {rows}
-    addresses = [("anna@shop.test",), ("bob@shop.test",)]
-    fixed = WITH_ROWS.format(claim="insert or ignore into unsent values (1)", rows=addresses, call="mail")
-    assert check(lite, fixed, "--then=app:send") == []
+def test_a_passing_check_says_that_the_server_must_honour_the_key(lite):
+    assert check(lite, "def f(): requests.post(PAY, headers=KEY).raise_for_status()") == []
+    assert says(lite, "not_tried", "whether the other system honours the idempotency key of POST pay.example/charges")
 
 
-def test_a_file_is_never_to_be_deleted_before_the_commit(lite):
-    lite.write("invoice-7", "7")
-    assert len(check(lite, DELETES_LAST)) == 1
-    assert endings(lite) == ["the file invoice-7 was not deleted"]
-    assert lite.report["recommendations"][0]["steps"][-1].startswith("in place of file.delete (app.py:25), write a row")
-    fixed = WITH_ROWS.format(claim="delete from orders where id = 7", rows=[("invoice-7",)], call="os.remove")
-    assert check(lite, fixed, "--then=app:send") == []
+def test_an_outbox_ends_the_finding_of_a_lost_task(lite):
+    code = "def f():\n    if sql('update orders set paid = true where id = 7 and not paid returning id'): other.delay(7)"
+    assert check(lite, code) == ["task_lost"]
+    assert "let a periodic task make it" in lite.report["findings"][0]["remedy"]
+    assert check(lite, WITH_OUTBOX, "--then=app:send") == []
 
 
-def test_one_transaction_also_moves_the_task_that_it_would_put_before_the_commit(lite):
+def test_code_that_fails_some_steps_after_a_request_is_told_of_the_answer(lite):
+    code = "def f():\n    requests.post(PAY)\n    sql('update orders set paid = true')\n    raise ValueError('no URL')"
+    assert check(lite, code) == ["fails"]
+    assert "--answer" in lite.report["could_not_check"][0]["remedy"]
+
+
+def test_djangos_log_of_queries_is_in_no_story(lite):
+    lite.write("settings.py", f"{SETTINGS}    DEBUG = True\n")
+    lite.write("manage.py", 'import os; os.environ.setdefault("DJANGO_SETTINGS_MODULE", "settings")')
     code = """
-def f():
-    if sql("insert or ignore into unsent values (1) returning id"):
-        sql("update stock set units = units - 1")
-    outside.delay(7, "7")
-"""
-    assert check(lite, code) == ["other_transaction"]
-    transaction, task = lite.report["recommendations"][0]["steps"]
-    assert "the code currently commits 2 times" in transaction
-    assert task.startswith("call outside.delay (app.py:26) after the commit, also where a retry")
+        from django.db import connection
+        def f():
+            connection.cursor().execute("update orders set cents = cents + %s", [1])
+    """
+    lite.write("app.py", code)
+    assert lite.check("app:f") == ["no_mark"]
+    assert "QUOTE" not in str(lite.report)
 
 
-def test_a_file_whose_deletion_is_the_mark_gets_another_mark(lite):
-    lite.write("order-9", "9")
-    code = """
-def f():
-    if os.path.exists("order-9"):
-        with transaction() as db:
-            db.execute("insert into pending values (9)")
-            os.remove("order-9")
-"""
-    check(lite, code)
-    _, mark, rows = lite.report["recommendations"][0]["steps"]
-    assert ("insert into handled" in mark, rows.startswith("in place of file.delete")) == (True, True)
-
-
-@pytest.mark.parametrize(
-    ("between", "advice"), [("", "accept that"), ("    for to in waiting:\n", "Give each recipient a row")]
-)
-def test_a_repeated_mail_is_to_be_accepted_only_if_each_is_marked_at_once(lite, between, advice):
-    code = f"""
-def f():
-    waiting = [to for to in (1, 2) if not sql("select 1 from unsent where id = ?", to)]
-    for to in waiting:
-        mail(f"{{to}}@shop.test")
-{between}        sql("insert or ignore into unsent values (?)", to)
-"""
-    check(lite, code, "--baseline=baseline.toml", "--accept=send_mail doubled by a race: only one scheduler runs")
-    last_step = lite.report["recommendations"][0]["steps"][-1]
-    assert advice in last_step
-    if not between:
-        assert lite.check("app:f", *shlex.split(last_step.split("`")[1])) == []
-
-
-def test_a_cause_that_is_uncertain_gets_no_recommendation():
-    causes = (FindingCause.OTHER, FindingCause.RACE, FindingCause.ORDER)
+def test_each_remedy_is_given_once_and_an_uncertain_cause_gets_none():
+    causes = (FindingCause.OTHER, FindingCause.RACE, FindingCause.ORDER, FindingCause.RACE)
     report = Report("case", 1, 1, 1, tuple(Finding(cause, "shop", (), None, (), ()) for cause in causes), 1, 0, True)
-    assert report.recommendations == (("shop", (2,), (FindingCause.RACE.remedy,)),)
-    assert "no recommendation for finding 1: the cause is uncertain" in str(report)
-    assert "no recommendation for finding 3: apply the recommendation above first" in str(report)
+    assert report.recommendations == (("shop", (2, 3, 4), (FindingCause.RACE.remedy, FindingCause.ORDER.remedy)),)
+    not_seen, *advice, _sandbox = str(report).split("\n\n")[-5:]
+    assert not_seen.startswith("not seen: other callers of these lines, and whether a server honours an idempotency key")
+    assert advice == [
+        f"no recommendation for finding 1: {FindingCause.OTHER.remedy}",
+        f"recommendation for findings 2, 4: {FindingCause.RACE.remedy}",
+        f"recommendation for finding 3: {FindingCause.ORDER.remedy}",
+    ]

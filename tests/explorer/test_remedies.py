@@ -15,8 +15,6 @@ import pytest
 from bothends import Permanent, Service, Transient
 from bothends.explorer import explore, recorded
 from bothends.explorer.findings.causes import FindingCause
-from bothends.explorer.findings.remedies import choose_remedy
-from bothends.explorer.findings.traits import RemedySelectionCriteria
 from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, TWO, Paid, StockMoved
 from tests.explorer.reference import documented
@@ -129,7 +127,7 @@ def test_a_remedy_runs_as_printed(cause: FindingCause, wrong: str, mended: str, 
     assert after.ok, str(after)
 
 
-[COUNTED] = re.findall("`([^`]+)`", choose_remedy(FindingCause.RACE, RemedySelectionCriteria.DOUBLED_ROW))
+COUNTED = documented(FindingCause.RACE, "on conflict")
 [LOCKED] = re.findall("`([^`]+)`", FindingCause.RACE.remedy)
 TAKEN = documented(FindingCause.RACE, "set units")
 READ_FIRST = (

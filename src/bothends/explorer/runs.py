@@ -32,7 +32,7 @@ from bothends.explorer.world.meetings import (
 )
 from bothends.explorer.world.memory import UserGlobalsSnapshot
 from bothends.explorer.world.outside import OutsideCallRecorder
-from bothends.explorer.world.queues import TasksEnqueuedAfterFault, due_s
+from bothends.explorer.world.queues import RequeuingPlan, TasksEnqueuedAfterFault, due_s, is_queued_at_once
 from bothends.explorer.world.recorder import EndlessRun, FaultInjectingRunRecorder
 from bothends.explorer.world.workers import SimulatedConsumer, SimulatedRelay, defined_at
 from bothends.features.jobs.planning import plan as plan_job
@@ -51,6 +51,8 @@ ENDLESS_DELAYS = "delayed events keep coming, and the check handles each of them
 DEATHS_MAX = 20
 DAY_S = 86_400.0
 _AFTERWARDS_S = 3_600.0
+_REQUEUED_S = 3_600.0
+"""Seconds between the runs of a task that queues itself, so that a task which stops at a deadline reaches it."""
 _RESTART_S = 4.0
 """Seconds until a process without leases is back. A request that is signed with its time must still be valid then."""
 
@@ -159,7 +161,9 @@ class SimulatedRun:
         then = self._simulation.then
         if isinstance(plan, MessageRacePlan) and plan.task is not None and self.recording.beside is None:
             self._living(WORKER, lambda: self._run_task(plan))
-        if then is None:
+        if isinstance(plan, RequeuingPlan):
+            self.recording.requeued = self._run_requeued(plan)
+        if then is None or isinstance(plan, RequeuingPlan):
             return
         if self._follow_ups is not None and self._follow_ups.let_pass(_AFTERWARDS_S):
             # The function of ``then`` is periodic, so it also runs after the last follow-up task.
@@ -263,6 +267,29 @@ class SimulatedRun:
             self._clock.forward(due_s(self.recording, step) - self._clock.passed_s)
             task = task if user_code is None else user_code.in_context(task)
         return self._run_aside(plan.other, task)
+
+    def _run_requeued(self, plan: RequeuingPlan) -> FaultBoundary | None:
+        """Runs the task of ``plan`` again and again. Returns the step at which its last run has queued it, or None as soon as a
+        run does not."""
+        recording = self.recording
+        user_code = self._simulation.own
+        steps_per_run = recording.most
+        step = next(
+            (b for b in recording.boundaries if b.call and b.call.name == plan.name and is_queued_at_once(b.call)), None
+        )
+        for _ in range(plan.runs):
+            if user_code is None or step is None or (queued := step.call) is None or queued.task is None:
+                return None
+            self._clock.forward(_REQUEUED_S)
+            first = len(recording.boundaries)
+            recording.most = first + steps_per_run
+            recording.consumer, recording.message = name = ConsumerMessagePair(step.consumer, step.message)
+            recording.note("retries", f"the queued task {plan.name.removesuffix('.delay')} runs")
+            self._living(WORKER, partial(self._run_aside, name, user_code.in_context(queued.task)))
+            self._simulation.end_users_process()
+            steps = recording.boundaries[first:]
+            step = next((b for b in steps if b.call is not None and b.call == queued and is_queued_at_once(b.call)), None)
+        return step
 
     def _follow_up(self) -> bool:
         """Runs the tasks that only a disturbed run queues, and returns whether there were any."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from bothends.explorer import progress
 from bothends.explorer.databases.saved_states import ERRORS, CheckerStateSnapshot, VaryingColumnMasks, masks_of
@@ -17,19 +18,17 @@ from bothends.explorer.findings.collector import FINDINGS_MAX, FindingCollector
 from bothends.explorer.findings.damage import FailedRunDamage, RunDamageAssessor
 from bothends.explorer.findings.harms import HarmKind, ObservedHarm
 from bothends.explorer.findings.notes import closing_notes, not_tried, notes
-from bothends.explorer.findings.recommendations import FunctionRecommender
 from bothends.explorer.findings.references import ReferenceRunComparer, RunVerdict, judge, processed, wrongly_accepted
 from bothends.explorer.findings.refusals import CheckerEndedThreadError, CheckerRefusalTracker, RunRefusedByGuard
 from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import UNCHECKED, Finding, Report
+from bothends.explorer.findings.requeuing import endless_task
 from bothends.explorer.findings.stories import describe, story_of
-from bothends.explorer.findings.traits import RemedySelectionCriteria, traits_of_simulation
 from bothends.explorer.findings.trials import DiagnosticRuns
 from bothends.explorer.findings.undisturbed import failures, refused, wrong_calls
 from bothends.explorer.simulations import A_MOMENT_S, ANOTHER_DAY_S, CheckerSimulation, SimulatedRunResult
-from bothends.explorer.world.boundaries import Fault, FaultBoundary, FaultPointKind, Plan
+from bothends.explorer.world.boundaries import Fault, FaultBoundary, FaultPointKind, LastingFaultPlan, Plan
 from bothends.explorer.world.meetings import (
-    AFTERWARDS,
     COPY,
     GETS,
     ConsumerMessagePair,
@@ -43,6 +42,7 @@ from bothends.service import Consumer
 
 REPEAT_FROM = 20
 """Smallest budget with which the explorer also checks that the undisturbed run repeats exactly, and does so without batches."""
+_OTHER_CALLERS = "other callers of the lines in the timelines"
 _OF_ONE_REQUEST = frozenset({Fault.DELAYED_COPY, Fault.CRASH_MEETS, Fault.CRASH_FOR_A_DAY})
 """Faults that only ask what a late attempt does to the same request."""
 
@@ -64,7 +64,6 @@ class FaultSearch:
     references: ReferenceRunComparer = field(init=False)
     trials: DiagnosticRuns = field(init=False)
     refusals: CheckerRefusalTracker = field(init=False)
-    traits: RemedySelectionCriteria = field(init=False)
     assessor: RunDamageAssessor = field(init=False)
     ledger: FindingCollector = field(init=False)
     _in_a_row: dict[tuple[object, ...], SimulatedRunResult] = field(default_factory=dict)
@@ -90,7 +89,6 @@ class FaultSearch:
     def _report(self, name: str) -> Report:
         simulation = self.simulation
         self._begin()
-        self.traits = traits_of_simulation(simulation)
         noted = list(notes(simulation, self.undisturbed, self.consumers))
         if self.budget > REPEAT_FROM and _steps(self.undisturbed) != _steps(self._watch({})[0]):
             noted.append(
@@ -103,12 +101,13 @@ class FaultSearch:
             self._search()
             self._search_meetings()
             self._search_tasks()
+            self._search_requeuing()
             for finding, harm in wrong_calls(self.undisturbed.recording, self.cleared):
-                advice = remedy_for(finding.cause, finding.consumer, simulation.own, self.consumers, self.traits)
+                advice = remedy_for(finding.cause, finding.consumer, simulation.own, self.consumers)
                 self.ledger.note_without_fault(replace(finding, advice=advice), harm)
             findings = self.ledger.findings(self._finding)
             noted += self.ledger.notes
-            findings = self._with_recommendation(findings) + refused(self.refusals, simulation.own)
+            findings += refused(self.refusals, simulation.own)
         noted += closing_notes(simulation)
         if self.repeat_is_new:
             noted.append("a repeat counts as a new request, so its repeated effects are not reported as findings")
@@ -128,25 +127,11 @@ class FaultSearch:
             simulation.seed,
             self.complete,
             tuple(dict.fromkeys(noted)),
-            (*left, *self._follow_ups_not_tried()),
+            (*left, *self._follow_ups_not_tried(), *([_OTHER_CALLERS] if findings else [])),
             unchecked=unchecked,
             accepted=(*self.baseline.accepted(), *self.baseline.added()),
             stale=tuple(self.baseline.stale(self.depth)) if is_searched and self.complete and not unchecked else (),
         )
-
-    def _with_recommendation(self, findings: list[Finding]) -> list[Finding]:
-        """Gives the findings of a function that is checked as it is their common recommendation."""
-        code = self.simulation.own
-        if code is None or not code.is_plain:
-            return findings
-        calls = [
-            [b for b in self.undisturbed.recording.boundaries if b.message == code.label(n)]
-            for n, _ in enumerate(code.messages, 1)
-        ]
-        own = [finding for finding in findings if finding.consumer == code.name and finding.cause not in UNCHECKED]
-        seen = [line.step for finding in own for line in finding.story if line.step and line.step.message != AFTERWARDS]
-        planned = FunctionRecommender(calls, seen, self.traits, self.simulation.ignore).apply_to(own)
-        return [planned[own.index(finding)] if finding in own else finding for finding in findings]
 
     def _follow_ups_not_tried(self) -> list[str]:
         return [
@@ -253,6 +238,8 @@ class FaultSearch:
                     sound.append((candidate, steps))
                 else:
                     wrong.append((candidate, steps))
+                if self._is_retried(candidate.number, ending) and self._may_run():
+                    self._try(LastingFaultPlan({candidate.number: candidate.fault}))
         # Faults that already did harm get a second fault too, since that may add a further harm.
         firsts = sound + wrong
         for (number, fault), _ in firsts if self.references.masks.varying else ():  # else nothing depends on the date
@@ -265,6 +252,13 @@ class FaultSearch:
                     return
                 self._try({first.number: first.fault, second.number: second.fault})
 
+    def _is_retried(self, number: int, ending: SimulatedRunResult) -> bool:
+        """Returns whether the code itself has repeated the call at boundary ``number`` after its error, more often than it
+        does anyway. It has then not shown what it does when the call fails for good."""
+        steps = self.undisturbed.recording.boundaries
+        retries = ending.recording.retries
+        return retries > 0 and retries > sum(b.repeats(steps[number]) for b in steps[number + 1 :])
+
     def _try(self, plan: Plan) -> SimulatedRunResult | None:
         """Does one run with the faults of ``plan``, and records its harms. Returns its result, or None if no further fault can
         be tried after it."""
@@ -272,6 +266,8 @@ class FaultSearch:
             return None
         try:
             ending = self._run(plan)
+            if ending.recording.retries_for_ever:  # it has no error path, and the long wait may rightly change the result
+                return None
             verdict = self.references.verdict(ending, plan)
         except RunRefusedByGuard:
             return None
@@ -403,6 +399,17 @@ class FaultSearch:
             if not ending.recording.is_moot:
                 self._judge_early_task(meeting, ending, reference)
 
+    def _search_requeuing(self) -> None:
+        """Tries whether the checked task keeps queuing itself. If a later run of it needs a system that has no stand-in, that
+        is not a finding."""
+        guard = self.simulation.guard
+        attempts = dict(guard.attempts)
+        run = partial(self._run, detailed=True)
+        with suppress(RunRefusedByGuard):
+            if (found := endless_task(self.simulation, self.undisturbed.recording, run, self._may_run)) is not None:
+                self.ledger.note_without_fault(*found)
+        guard.attempts = attempts
+
     def _judge_early_task(self, meeting: MessageRacePlan, early: SimulatedRunResult, late: SimulatedRunResult) -> None:
         if self._judge_meeting(late, early, self.references.masks).ok:
             return
@@ -444,7 +451,7 @@ class FaultSearch:
             return None
         if again.ok:
             return None
-        return candidate.told(ending.recording, self.undisturbed.recording, self.simulation.own, self.traits)
+        return candidate.told(ending.recording, self.undisturbed.recording, self.simulation.own)
 
 
 def _tables(verdict: RunVerdict) -> set[str]:

@@ -11,9 +11,8 @@ from bothends.explorer.findings.harms import ObservedHarm
 from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import Finding
 from bothends.explorer.findings.stories import describe, line_at, story_of
-from bothends.explorer.findings.traits import RemedySelectionCriteria, first_differing_call, traits_of_rows, traits_of_threads
 from bothends.explorer.loops.code import StandaloneUserCode
-from bothends.explorer.world.boundaries import Fault, FaultPointKind
+from bothends.explorer.world.boundaries import FaultPointKind
 from bothends.explorer.world.meetings import kind_of_message
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.explorer.world.statements import describe_statement
@@ -86,11 +85,7 @@ class FindingCandidate:
         )
 
     def told(
-        self,
-        recording: FaultInjectingRunRecorder,
-        undisturbed: FaultInjectingRunRecorder,
-        own: StandaloneUserCode | None,
-        traits: RemedySelectionCriteria,
+        self, recording: FaultInjectingRunRecorder, undisturbed: FaultInjectingRunRecorder, own: StandaloneUserCode | None
     ) -> Finding:
         """Builds the finding to report, with its timeline, source line and remedy. ``recording`` is a second recording of the
         failing run. Both recordings include the user's source lines."""
@@ -114,9 +109,6 @@ class FindingCandidate:
             and describe_statement(b.text, users=b.users) == "records the start of the external call"
             for b in undisturbed.boundaries
         )
-        traits |= traits_of_rows(evidence) | traits_of_threads(recording)
-        traits |= RemedySelectionCriteria.ONCE if once else RemedySelectionCriteria.ANY
-        traits |= RemedySelectionCriteria.STATUS if Fault.STATUS_503 in plan.values() else RemedySelectionCriteria.ANY
         # Declared by its decorator.
         is_declared = self.cause is FindingCause.ACKNOWLEDGED_FIRST and own is not None and own.acknowledges_first
         where = None if is_declared else self._line_to_change(recording, undisturbed)
@@ -128,7 +120,7 @@ class FindingCandidate:
             tuple(story_of(recording, plan)),
             tuple(lines),
             self.runs,
-            remedy_for(self.cause, evidence.consumer, own, evidence.consumers, traits, first_differing_call(evidence)),
+            remedy_for(self.cause, evidence.consumer, own, evidence.consumers, uses_once=once),
             harmed=evidence.subjects,
         )
 

@@ -127,7 +127,7 @@ class FindingCause(enum.Enum):
     )
     OTHER_TRANSACTION = (
         "the changes are committed in several transactions, so a fault between them leaves partial changes",
-        "write everything on `ctx.connection`, and leave the commit to the worker",
+        "write everything on the handler's own connection or session, and leave the commit to the worker",
     )
     NO_MARK = (
         "nothing durable records that the work is done, so each repeat takes effect",
@@ -196,6 +196,10 @@ class FindingCause(enum.Enum):
     HALF_DONE = (
         "a request is left half-done: what it did before the fault stays, and the next request does not finish it",
         "make all changes of a request in one transaction, and commit once, at the end",
+    )
+    QUEUES_ITSELF = (
+        "a task queues itself again in every run, at once and with the same arguments, so it never stops",
+        "queue the task only while work remains. If it is meant to run again and again, give it a delay or a schedule",
     )
     INVARIANT = (
         "the invariant does not hold even without an injected fault",

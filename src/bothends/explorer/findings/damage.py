@@ -17,7 +17,7 @@ from bothends.explorer.findings.harms import INVARIANT, WORK, HarmClassifier, Ha
 from bothends.explorer.findings.references import ReferenceRunComparer, RunVerdict, judge
 from bothends.explorer.findings.refusals import RunRefusedByGuard
 from bothends.explorer.simulations import SimulatedRunResult
-from bothends.explorer.world.boundaries import Fault, FaultPointKind, Plan
+from bothends.explorer.world.boundaries import Fault, FaultPointKind, LastingFaultPlan, Plan
 from bothends.explorer.world.meetings import COPY, MessageRacePlan
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 
@@ -233,7 +233,7 @@ def _calls(recording: FaultInjectingRunRecorder) -> Counter[str]:
 
 def _trigger_of(evidence: FailedRunEvidence) -> HarmTriggerKind:
     faults = [_BY_FAULT.get(fault, HarmTriggerKind.DELAY) for fault in evidence.plan.values()]
-    if len(faults) > 1 and not isinstance(evidence.plan, MessageRacePlan):
+    if len(faults) > 1 and not isinstance(evidence.plan, MessageRacePlan | LastingFaultPlan):
         return HarmTriggerKind.PAIR
     return HarmTriggerKind.SWALLOWED if faults[-1] is HarmTriggerKind.ERROR and _is_swallowed(evidence) else faults[-1]
 

@@ -173,6 +173,8 @@ def not_tried(
         yield f"the receivers of {listed(queued)}, which may get duplicates"
     if any(call.effect not in (DuplicateCallCountMode.ONCE, DuplicateCallCountMode.FILE) for call in calls):
         yield "other responses from external systems, such as a rejection"
+    if keyed := [call.name for call in calls if call.key and not call.doubtful and not call.reads]:
+        yield f"whether the other system honours the idempotency key of {listed(keyed)}, as the check assumes"
     if open_ := [b.call.name for b in between_commits(recording) if b.call is not None and b.call.task is None]:
         yield f"whether {listed(open_)} comes too early, since there are commits before and after it"
     if any(call.name.endswith(".incr") and call.effect is DuplicateCallCountMode.NONE for call in calls):

@@ -65,9 +65,8 @@ def _page(name: str, reports: Sequence[Report], full: bool) -> Iterator[str]:
         for number, finding in enumerate(report.findings, 1):
             yield f"<section><h3>{number}. {_prose(finding.title)}</h3>"
             yield from _evidence(finding, "harm", "<br>".join(map(escape, harms_to_show(finding, full))), full)
-        for heading, steps in advice_of(report):
-            items = "".join(f"<li>{_prose(step)}</li>" for step in steps)
-            yield f"<h3>{heading.capitalize()}</h3>" + (f"<ol>{items}</ol>" if len(steps) > 1 else f"<p>{_prose(steps[0])}</p>")
+        for heading, text in advice_of(report):
+            yield f"<h3>{heading.capitalize()}</h3><p>{_prose(text)}</p>"
         for reason in report.unchecked:
             yield f'<section><h3 class="unchecked">Could not check: {_prose(reason.title)}</h3>'
             yield from _evidence(reason, "to check it", _prose(reason.remedy), full)

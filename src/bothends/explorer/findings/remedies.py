@@ -1,170 +1,107 @@
-"""Chooses the one remedy that fits a cause, the code's framework, and the outside call concerned.
+"""Chooses the advice for a cause, which depends only on the kind of code: a handler, a consumer loop or any other function.
 
-A remedy is a single change to make. Its reasons and its alternatives are in docs/reference/causes.md.
+The advice is general on purpose. The right change depends on the code's other callers and on the other system, and the check
+sees neither, so add no rule that fits it to a framework or a run. The details are in docs/reference/causes.md.
 """
 
 from collections.abc import Mapping
 
 from bothends.explorer.findings.causes import FindingCause
-from bothends.explorer.findings.traits import RemedySelectionCriteria as Trait
-from bothends.explorer.findings.traits import traits_of_call
 from bothends.explorer.loops.code import StandaloneUserCode
 from bothends.service import Consumer
-from bothends.testing.stand_ins import RecordedExternalCall
-
-_CALL = "<call>"
-"""The placeholder in a remedy's text for the name of the outside call concerned."""
 
 _BATCH_KEY = (
     "derive a key from each message: `for order, message in zip(orders, ctx.messages):` "
     '`gateway.charge(order, idempotency_key=f"charge-{message.id}")`'
 )
+FOR_BATCHES: Mapping[FindingCause, str] = {
+    FindingCause.CALL_WITHOUT_KEY: _BATCH_KEY,
+    FindingCause.CALL_WITH_NEW_KEY: _BATCH_KEY,
+    FindingCause.KEY_REUSED: _BATCH_KEY,
+    FindingCause.EVENT_TWICE: "emit it, `ctx.emit(event, cause=order)`: it is published once the handler's transaction has "
+    "committed",
+    FindingCause.BEFORE_COMMIT: "emit an event instead, `ctx.emit(event, cause=order)`, and make the call in that event's "
+    "handler",
+    FindingCause.ON_COMMIT: "emit an event instead, `ctx.emit(event, cause=order)`, and do the work in that event's handler",
+    FindingCause.NEW_IDENTITY: "derive it from each event's id in `ctx.messages`",
+}
+
 _ONCE_KEY = (
     "make each call within `ctx.once`, with the key that it gives: "
     '`ctx.once("charge", lambda key: gateway.charge(order, idempotency_key=key), result=str)`'
 )
-_OWN_KEY = 'derive a key from the message\'s id: `gateway.charge(order, idempotency_key=f"charge-{id}")`'
-_SAME_KEY = "a key that is the same in every attempt"
+_FOR_EFFECTS = {FindingCause.CALL_WITHOUT_KEY: _ONCE_KEY, FindingCause.CALL_WITH_NEW_KEY: _ONCE_KEY}
+
+_OUTBOX = (
+    "store the pending call in the same transaction as the change, and let a periodic task make it (name that task with "
+    "--then). A crash in the periodic task can repeat the call"
+)
+_AFTER_THE_COMMIT = f"make the call after the commit, where a crash can lose it. If it must not be lost, {_OUTBOX}"
+_RECORD_AN_ID = (
+    "if a repeat is meant to take effect again, check with --repeat-is-new. Otherwise store an id that only repeats share, "
+    "under a unique constraint and in the same transaction as the changes, and skip the changes if the id is already there"
+)
+FOR_FUNCTIONS: Mapping[FindingCause, str] = {
+    FindingCause.CALL_WITHOUT_KEY: "if the other system honours idempotency keys, send a key that identifies the operation and "
+    "is the same in every attempt. If it does not, as with email, a crash can always either repeat the call or lose it, so "
+    "accept the lesser harm",
+    FindingCause.CALL_WITH_NEW_KEY: "use a key that identifies the operation and is the same in every attempt, in place of the "
+    "one that your code or its SDK generates each time",
+    FindingCause.KEY_REUSED: "add a value to the key that differs between the calls and stays the same in a retry",
+    FindingCause.CALL_LOST: _OUTBOX,
+    FindingCause.TASK_LOST: _OUTBOX,
+    FindingCause.EVENT_LOST: _OUTBOX,
+    FindingCause.ON_COMMIT: _OUTBOX,
+    FindingCause.EVENT_TWICE: _AFTER_THE_COMMIT,
+    FindingCause.BEFORE_COMMIT: _AFTER_THE_COMMIT,
+    FindingCause.MARKED_EARLY: f"either commit the mark last, which lets a retry repeat the calls before it, or {_OUTBOX}",
+    FindingCause.CHANGED_BEFORE_RETRY: "commit a row with all arguments of the call first, and make the call from that row "
+    "alone, also in a retry",
+    FindingCause.NEW_IDENTITY: "derive the value from the input, or commit it first, so that each attempt has the same value",
+    FindingCause.RACE: "run only one of these calls at a time, or let the database decide between them with a unique "
+    "constraint, a conditional update or a lock that is taken before the read. Do not extend a transaction over external "
+    "calls, because a crash would repeat them all",
+    FindingCause.NO_MARK: _RECORD_AN_ID,
+    FindingCause.MEMORY: _RECORD_AN_ID,
+    FindingCause.STALE: "store the version of the input with the row, and change the row only for a newer one",
+    FindingCause.OTHER_TRANSACTION: "either let a retry finish the missing changes, or commit the changes together. A longer "
+    "transaction holds its locks longer, and any exception rolls back all of it",
+    FindingCause.HALF_DONE: "database changes that belong together need one transaction, but no rollback undoes an external "
+    "call. Commit a record of such a call first, and later finish an open record by asking the other system what happened, or "
+    "by repeating the call with an idempotency key that it honours",
+    FindingCause.SWALLOWED: "if the work must not be lost, let the error reach a caller that retries; an HTTP error status or "
+    "a failed thread often raises nothing by itself. If the work is optional, or a library catches the error, accept the harm",
+    FindingCause.TIMEOUT_AS_FAILURE: "treat the outcome as unknown: before you undo anything or record a failure, ask the "
+    "other system what happened, or repeat the call with an idempotency key that it honours. If the code only keeps a note of "
+    "the error, accept the harm",
+    FindingCause.FAILS: "if the code needs a specific answer from a server, give it with --answer (in pytest: stand_ins=); "
+    "otherwise give sample arguments with which the code succeeds, on rows that are in the database",
+    FindingCause.NO_END: f"{FindingCause.NO_END.remedy}; if the code waits for a specific answer from a server, give it with "
+    "--answer (in pytest: stand_ins=)",
+    FindingCause.NOTHING_RAN: "give sample arguments with which the code does its work, on rows that are in the database",
+}
+"""The advice for code that is checked without a Service."""
+
+_MESSAGE_KEY = 'derive a key from the message\'s id: `gateway.charge(order, idempotency_key=f"charge-{id}")`'
 _INBOX = (
     'make all changes in one transaction, under `if service.inbox.add(db, "payments", id=id):`, with an id that all '
     "duplicates share"
 )
-_MARK = {
-    Trait.PLAIN | Trait.DJANGO: "before the changes, in their `transaction.atomic()`, record the id in a new table, and skip "
-    "them unless it is new: `_, is_new = Handled.objects.get_or_create(id=id)`",
-    Trait.PLAIN | Trait.SQLALCHEMY: "before the changes, in their transaction, record the id in a new table, and skip them if "
-    "that raises IntegrityError: `session.add(Handled(id=id)); session.flush()`",
-    Trait.PLAIN: "before the changes, in their transaction, record the id in a new table, and skip them if no row was "
-    "written: `insert into handled (id) values (...) on conflict do nothing`",
-    Trait.OWN: _INBOX,
+FOR_LOOPS: Mapping[FindingCause, str] = {
+    FindingCause.CALL_WITHOUT_KEY: _MESSAGE_KEY,
+    FindingCause.CALL_WITH_NEW_KEY: _MESSAGE_KEY,
+    FindingCause.CALL_LOST: "make the call before the inbox row is committed",
+    **dict.fromkeys((FindingCause.NO_MARK, FindingCause.MEMORY, FindingCause.STALE, FindingCause.OTHER_TRANSACTION), _INBOX),
+    **dict.fromkeys(
+        (FindingCause.EVENT_TWICE, FindingCause.BEFORE_COMMIT, FindingCause.ON_COMMIT), FindingCause.TASK_LOST.remedy
+    ),
+    **{
+        cause: FOR_FUNCTIONS[cause]
+        for cause in (FindingCause.KEY_REUSED, FindingCause.CHANGED_BEFORE_RETRY, FindingCause.NEW_IDENTITY, FindingCause.RACE)
+    },
+    FindingCause.NOTHING_RAN: "let the case return messages with which the code does its work",
 }
-_LOCK = "before anything is read, lock one row that both need and that exists already"
-_ROW_FOR_IT = (
-    f"in place of {_CALL}, write a row with the arguments in that transaction; schedule one periodic task to make each "
-    "row's call and, if that succeeds, delete the row; name it with --then module:function"
-)
-_ALSO_IN_A_RETRY = "also where a retry finds the work done, instead of returning early"
-
-_REMEDIES: Mapping[FindingCause, Mapping[Trait, str]] = {
-    FindingCause.CALL_WITHOUT_KEY: {
-        Trait.MAIL: "a mail server takes no key, so a crash right after sending can always repeat one mail; accept that: "
-        f"`--baseline baseline.toml --accept '{_CALL} doubled: a mail takes no key'`",
-        Trait.BATCH: _BATCH_KEY,
-        Trait.ONCE: _ONCE_KEY,
-        Trait.QUEUE: "give the job an id that is the same in every attempt, by which the queue or the job drops a duplicate, "
-        'and name that parameter: `recorded(queue, key="job_id")`',
-        Trait.OWN | Trait.HTTP: f'send {_SAME_KEY}: `headers={{"Idempotency-Key": f"charge-{{order_id}}"}}`',
-        Trait.HTTP: f'send {_SAME_KEY}: `headers={{"Idempotency-Key": f"charge-{{ctx.message.id}}"}}`',
-        Trait.PLAIN: f'give {_CALL} {_SAME_KEY}: `idempotency_key=f"charge-{{order_id}}"`',
-        Trait.OWN: _OWN_KEY,
-    },
-    FindingCause.CALL_WITH_NEW_KEY: {
-        Trait.BATCH: _BATCH_KEY,
-        Trait.ONCE: _ONCE_KEY,
-        Trait.PLAIN: 'give the call a key that is made from the arguments, such as `f"charge-{order_id}"`, in place of the '
-        "one that your code or its SDK generates each time",
-        Trait.OWN: _OWN_KEY,
-    },
-    FindingCause.KEY_REUSED: {
-        Trait.BATCH: _BATCH_KEY,
-        Trait.OWN: 'add a value that differs between the calls and stays the same in a retry: `f"refund-{id}-{number}"`',
-    },
-    FindingCause.CALL_LOST: {
-        Trait.PLAIN: f"call {_CALL} {_ALSO_IN_A_RETRY}",
-        Trait.OWN: "make the call before the inbox row is committed",
-    },
-    FindingCause.TASK_LOST: {Trait.PLAIN: f"call {_CALL} {_ALSO_IN_A_RETRY}"},
-    FindingCause.EVENT_LOST: {Trait.PLAIN: f"publish it {_ALSO_IN_A_RETRY}"},
-    FindingCause.EVENT_TWICE: {
-        Trait.BATCH: "emit it, `ctx.emit(event, cause=order)`: it is published once the handler's transaction has committed",
-        Trait.PLAIN | Trait.DJANGO: "publish it after the commit: `transaction.on_commit(lambda: ...)`",
-        Trait.PLAIN: "publish it after the commit",
-        Trait.OWN: FindingCause.EVENT_LOST.remedy,
-    },
-    FindingCause.BEFORE_COMMIT: {
-        Trait.BATCH: "emit an event instead, `ctx.emit(event, cause=order)`, and make the call in that event's handler",
-        Trait.OWN | Trait.DJANGO: f"call {_CALL} after the commit, {_ALSO_IN_A_RETRY}: `transaction.on_commit(lambda: ...)`",
-        Trait.OWN: f"call {_CALL} after the commit, {_ALSO_IN_A_RETRY}",
-    },
-    FindingCause.ON_COMMIT: {
-        Trait.BATCH: "emit an event instead, `ctx.emit(event, cause=order)`, and do the work in that event's handler",
-        Trait.OWN: f"do that work {_ALSO_IN_A_RETRY}",
-    },
-    FindingCause.CHANGED_BEFORE_RETRY: {
-        Trait.OWN: "commit a row with all arguments of the call first, and make the call from that row alone, also in a retry",
-    },
-    FindingCause.NEW_IDENTITY: {
-        Trait.BATCH: "derive it from each event's id in `ctx.messages`",
-        Trait.PLAIN: "derive it from the arguments, so that each attempt has the same value",
-        Trait.OWN: "derive it from the message, so that each attempt has the same value",
-    },
-    FindingCause.RACE: {
-        Trait.DOUBLED_ROW | Trait.DJANGO: "remove duplicates, give the model a `UniqueConstraint`, and use `get_or_create`",
-        Trait.DOUBLED_ROW
-        | Trait.SQLALCHEMY: "remove duplicates, give the table a `UniqueConstraint`, and add the row with your dialect's "
-        "`insert(...).on_conflict_do_nothing()`",
-        Trait.DOUBLED_ROW: "remove duplicates, give the table a unique constraint, and insert with `on conflict do nothing`",
-        Trait.OWN | Trait.SQLITE | Trait.DJANGO: "do all reads and writes in one `transaction.atomic()` that locks first, for "
-        'which SQLite needs `"OPTIONS": {"transaction_mode": "IMMEDIATE"}` in DATABASES',
-        Trait.OWN | Trait.SQLITE | Trait.SQLALCHEMY: "take SQLite's lock before anything is read: "
-        '`session.connection().exec_driver_sql("begin immediate")`',
-        Trait.OWN | Trait.SQLITE: "read and write in one transaction that starts with `begin immediate`",
-        Trait.DJANGO: f"{_LOCK}, within `transaction.atomic()`: `Order.objects.select_for_update().get(id=id)`",
-        Trait.SQLALCHEMY: f"{_LOCK}: `session.get(Order, id, with_for_update=True)`",
-    },
-    FindingCause.DEADLOCK: {
-        Trait.DJANGO: "lock all rows first, in one order: "
-        '`list(Account.objects.select_for_update().filter(id__in=ids).order_by("id"))`',
-        Trait.SQLALCHEMY: "lock all rows first, in one order: "
-        "`session.scalars(select(Account).where(Account.id.in_(ids)).order_by(Account.id).with_for_update()).all()`",
-    },
-    FindingCause.FILE_TWICE: {
-        Trait.DJANGO: f"{FindingCause.FILE_TWICE.remedy}; only then give its storage `allow_overwrite=True`"
-    },
-    FindingCause.NO_MARK: _MARK,
-    FindingCause.MEMORY: _MARK,
-    FindingCause.STALE: {
-        Trait.PLAIN: "store the version of the input with the row, and change the row only for a newer one",
-        Trait.OWN: _INBOX,
-    },
-    FindingCause.OTHER_TRANSACTION: {
-        Trait.PLAIN | Trait.DJANGO: "make all changes within one `transaction.atomic()`",
-        Trait.PLAIN | Trait.SQLALCHEMY: "make all changes in one session, with one `commit()` at the end, and `rollback()` "
-        "after any error, before an error handler can commit a part",
-        Trait.PLAIN: "make all changes in one transaction, and commit once, at the end",
-        Trait.OWN: _INBOX,
-        Trait.DJANGO: "write everything on the handler's own connection, and leave the commit to the worker",
-        Trait.SQLALCHEMY: "write everything on `ctx.session`, and leave the commit to the worker",
-    },
-    FindingCause.HALF_DONE: {
-        Trait.HTTP: _ROW_FOR_IT,
-    },
-    FindingCause.SWALLOWED: {
-        Trait.THREAD: "pass the thread's error on, so that the work is tried again: submit the work to a ThreadPoolExecutor, "
-        "and let `future.result()` raise",
-        Trait.STATUS: "check the response status and let that error propagate, so that the work is tried again: "
-        "`response.raise_for_status()`, or `raise` where your client has raised it",
-        Trait.OWN: "let the error propagate, so that the work is tried again: end the except clause with `raise`",
-    },
-    FindingCause.FAILS: {
-        Trait.PLAIN | Trait.HTTP: "give the answer that the code expects from the server with --answer (in pytest: stand_ins=)",
-        Trait.PLAIN: "give sample arguments with which the code succeeds, on rows that are in the database",
-    },
-    FindingCause.NO_END: {
-        Trait.PLAIN | Trait.HTTP: "give the answer that the code waits for with --answer (in pytest: stand_ins=)",
-    },
-    FindingCause.NOTHING_RAN: {
-        Trait.PLAIN: "give sample arguments with which the code does its work, on rows that are in the database",
-        Trait.OWN: "let the case return messages with which the code does its work",
-    },
-}
-"""Specific remedies by cause. The first entry whose traits are all present applies. Without one, the cause's own remedy
-does."""
-
-
-def choose_remedy(cause: FindingCause, traits: Trait, call: str = "it") -> str:
-    fitting = (text for needed, text in _REMEDIES.get(cause, {}).items() if needed in traits)
-    return next(fitting, cause.remedy).replace(_CALL, call)
+"""The advice for the code of ``loop=`` and ``calls=``, which has a Service but no ``ctx``."""
 
 
 def remedy_for(
@@ -172,15 +109,16 @@ def remedy_for(
     name: str,
     own: StandaloneUserCode | None,
     consumers: Mapping[str, Consumer],
-    traits: Trait = Trait.ANY,
-    call: RecordedExternalCall | None = None,
+    *,
+    uses_once: bool = False,
 ) -> str:
-    """Returns the remedy for ``cause`` in the consumer or function called ``name``. ``traits`` are known features of the code
-    and the run; those of the code's kind and of ``call`` are added."""
+    """Returns the advice for ``cause`` in the consumer or function called ``name``. ``uses_once`` says that a handler already
+    calls ``ctx.once``."""
     if own is not None and name == own.name:
         if cause is FindingCause.ACKNOWLEDGED_FIRST and own.late_remedy:
             return own.late_remedy
-        traits |= Trait.OWN | Trait.PLAIN if own.is_plain else Trait.OWN
-    elif name in consumers and consumers[name].has_batch_handlers and Trait.ONCE not in traits:
-        traits |= Trait.BATCH
-    return choose_remedy(cause, traits | traits_of_call(call), "it" if call is None else call.name)
+        return (FOR_FUNCTIONS if own.is_plain else FOR_LOOPS).get(cause, cause.remedy)
+    if uses_once:
+        return _FOR_EFFECTS.get(cause, cause.remedy)
+    is_batch = name in consumers and consumers[name].has_batch_handlers
+    return FOR_BATCHES.get(cause, cause.remedy) if is_batch else cause.remedy

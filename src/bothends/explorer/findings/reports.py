@@ -28,6 +28,10 @@ UNCHECKED = frozenset(
 )
 """The causes that say nothing about the code's safety. They keep the check from a verdict, and are never findings."""
 
+_NOT_SEEN = (
+    "other callers of these lines, and whether a server honours an idempotency key. A recommendation is advice, not a patch: "
+    "change a shared helper only if the change also suits its other callers"
+)
 _MARKS = {"step": " ", "fault": "✗", "again": "↻", "outcome": "="}
 _TEXT_WIDTH = 76
 
@@ -60,8 +64,6 @@ class Finding:
     """The same harms as objects."""
     harmed: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
     """The tables and calls that differ at the end of the timeline."""
-    plan: tuple[str, ...] = ()
-    """The steps of its function's recommendation, if that was made of several remedies."""
 
     @property
     def title(self) -> str:
@@ -71,13 +73,13 @@ class Finding:
 
     @property
     def remedy(self) -> str:
-        """What to change."""
+        """General advice on how to deal with the cause."""
         return self.advice or self.cause.remedy
 
 
 class Recommendation(NamedTuple):
-    """The change to make in one function or consumer. Its ``steps`` belong together, and fix the ``findings`` with these
-    numbers, which count from 1."""
+    """The advice for one function or consumer. ``steps`` has the distinct remedies of the ``findings`` with these numbers,
+    which count from 1. Each stands by itself."""
 
     consumer: str
     findings: tuple[int, ...]
@@ -129,9 +131,10 @@ class Report:
         """One recommendation for each function or consumer, unless the causes of all its findings are uncertain."""
         chosen: dict[str, Recommendation] = {}
         for number, finding in enumerate(self.findings, 1):
-            if steps := finding.plan or (() if finding.cause is FindingCause.OTHER else (finding.remedy,)):
-                known = chosen.setdefault(finding.consumer, Recommendation(finding.consumer, (), steps))
-                chosen[finding.consumer] = known._replace(findings=known.findings + (number,) * (known.steps == steps))
+            if finding.cause is not FindingCause.OTHER:
+                _, numbers, steps = chosen.get(finding.consumer, ("", (), ()))
+                steps = tuple(dict.fromkeys((*steps, finding.remedy)))
+                chosen[finding.consumer] = Recommendation(finding.consumer, (*numbers, number), steps)
         return tuple(chosen.values())
 
     def __bool__(self) -> bool:
@@ -208,19 +211,16 @@ def harms_to_show(finding: Finding, full: bool) -> Sequence[str]:
     return shown + [f"{len(parts)} more, where only part of this work is missing (--full-story prints all)"] * bool(parts)
 
 
-def advice_of(report: Report) -> Iterator[tuple[str, Sequence[str]]]:
-    """Yields the heading and the steps of each recommendation, and then the reason for each finding that has none."""
-    for _, numbers, steps in report.recommendations:
-        which = f"finding{'s' * (len(numbers) > 1)} {', '.join(map(str, numbers))}"
-        yield f"recommendation for {which}" if len(report.findings) > 1 else "recommendation", steps
+def advice_of(report: Report) -> Iterator[tuple[str, str]]:
+    """Yields a heading and a text for what the check has not seen, and for each distinct remedy of the findings."""
+    numbers: dict[str, list[str]] = {}
     for number, finding in enumerate(report.findings, 1):
-        if not any(number in recommendation.findings for recommendation in report.recommendations):
-            why = (
-                finding.remedy
-                if finding.cause is FindingCause.OTHER
-                else ("apply the recommendation above first, and check again")
-            )
-            yield f"no recommendation for finding {number}", [why]
+        numbers.setdefault(finding.remedy, []).append(str(number))
+    if numbers and report.states is None:
+        yield "not seen", _NOT_SEEN
+    for remedy, findings in numbers.items():
+        which = f" for finding{'s' * (len(findings) > 1)} {', '.join(findings)}" if len(report.findings) > 1 else ""
+        yield f"{'no ' * (remedy == FindingCause.OTHER.remedy)}recommendation{which}", remedy
 
 
 def _counted(count: int, noun: str) -> str:
@@ -238,9 +238,8 @@ def _lines(report: Report, full: bool) -> Iterator[str]:
     for number, finding in enumerate(report.findings, 1):
         yield ""
         yield from _finding(finding, number, len(report.findings), full)
-    for heading, steps in advice_of(report):
-        yield f"\n{heading}:" + (f" {steps[0]}" if len(steps) == 1 else "")
-        yield from (f"  {number}. {step}" for number, step in enumerate(steps, 1) if len(steps) > 1)
+    for heading, text in advice_of(report):
+        yield f"\n{heading}: {text}"
     for reason in report.unchecked:
         yield ""
         yield f"could not check: {reason.title}"

@@ -2,20 +2,18 @@
 
 import re
 from collections.abc import Iterator, Set
-from dataclasses import replace
 
 from bothends.explorer.findings.calls import same_keys, too_early
 from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.harms import HarmKind, HarmTriggerKind, ObservedHarm
 from bothends.explorer.findings.refusals import CheckerRefusalTracker
-from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import Finding
 from bothends.explorer.findings.standalone_causes import without_faults
 from bothends.explorer.findings.stories import FindingStoryLine, line_at, story_of
 from bothends.explorer.loops.code import StandaloneUserCode
 from bothends.explorer.runs import ENDLESS_DELAYS
 from bothends.explorer.simulations import SimulatedRunResult
-from bothends.explorer.world.boundaries import FaultBoundary, FaultPointKind
+from bothends.explorer.world.boundaries import FaultBoundary
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.testing.guard import SideEffectKind
 from bothends.testing.stand_ins import CommitDependentCallKind
@@ -81,7 +79,7 @@ def failures(undisturbed: SimulatedRunResult, own: StandaloneUserCode | None) ->
     if findings:
         return list(findings.values())
     if own is not None and (finding := without_faults(own, undisturbed)) is not None:
-        return [_with_remedy_for_last_call(finding, own, recording)]
+        return [finding]
     errors = [occurrence.text for occurrence in recording.noted("outcome") if ": " in occurrence.text][-1:]
     if undisturbed.runaway is not None:
         advice = _END_THE_CHAIN if undisturbed.runaway == ENDLESS_DELAYS else ""
@@ -92,18 +90,6 @@ def failures(undisturbed: SimulatedRunResult, own: StandaloneUserCode | None) ->
     if own is None and not recording.noted("ran") and not recording.given_up:
         return [Finding(FindingCause.NOTHING_RAN, "", (), None, story, ("no message was handled",))]
     return []
-
-
-def _with_remedy_for_last_call(
-    finding: Finding, user_code: StandaloneUserCode, recording: FaultInjectingRunRecorder
-) -> Finding:
-    """If the code fails or hangs right after an outside call, returns ``finding`` with a remedy for that call. The code has
-    probably missed something in the stand-in's answer."""
-    steps = [b for b in recording.boundaries if b.users and b.kind in (FaultPointKind.SQL, FaultPointKind.CALL)]
-    last = steps[-1].call if steps else None
-    if last is None or finding.cause not in (FindingCause.FAILS, FindingCause.NO_END):
-        return finding
-    return replace(finding, advice=remedy_for(finding.cause, user_code.name, user_code, {}, call=last))
 
 
 def wrong_calls(recording: FaultInjectingRunRecorder, cleared: Set[str]) -> Iterator[tuple[Finding, ObservedHarm]]:

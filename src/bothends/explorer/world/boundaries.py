@@ -134,6 +134,20 @@ class FaultBoundary:
     connection: int = field(default=0, compare=False, repr=False)
     """Distinguishes the connections that the user's code opens to PostgreSQL, whose transactions may overlap. Otherwise 0."""
 
+    def repeats(self, other: FaultBoundary) -> bool:
+        """Returns whether this is the same outside call as ``other``, for the same message. The idempotency key may differ."""
+        if self.call is None or other.call is None or (self.consumer, self.message) != (other.consumer, other.message):
+            return False
+        return (self.call.name, self.call.arguments) == (other.call.name, other.call.arguments)
+
 
 Plan = Mapping[int, Fault]
 """Faults by the number of their boundary. Empty for the undisturbed run."""
+
+
+class LastingFaultPlan(dict[int, Fault]):
+    """A plan in which the error of an outside call lasts until the attempt ends, so that a client's own retries fail too.
+
+    It starts with the first error. Its first run adds the same fault at each retry, and later runs only replay those. Together
+    they count as one fault.
+    """

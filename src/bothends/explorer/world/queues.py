@@ -349,6 +349,21 @@ class TasksEnqueuedAfterFault:
         self._outside.calls[:] = [call for call in self._outside.calls if call is not step.call]
 
 
+class RequeuingPlan(dict[int, Fault]):
+    """A plan without faults. After the sample calls, the task that the call ``name`` has queued is run up to ``runs`` times,
+    for as long as it queues itself again at once with the same arguments."""
+
+    def __init__(self, name: str, runs: int) -> None:
+        super().__init__()
+        self.name = name
+        self.runs = runs
+
+
+def is_queued_at_once(call: RecordedExternalCall) -> bool:
+    """Returns whether ``call`` queues a task without a delay, and the check can run that task."""
+    return call.delay_s == 0 and not call.obstacle
+
+
 def due_s(recording: FaultInjectingRunRecorder, step: FaultBoundary) -> float:
     """Returns when the task that ``step`` has queued is due, in seconds since the run began."""
     assert step.call is not None

@@ -37,7 +37,6 @@ from bothends.testing.guard import SideEffectGuardForTests, SideEffectKind, Sour
 from bothends.testing.leftovers import AbortableThreadJob
 from bothends.testing.patches import replacing
 
-THREAD_ENDS = "a thread ends with "
 """The prefix of the timeline line for an error that leaves a thread, or a job of a pool."""
 _STANDARD = sysconfig.get_path("stdlib")
 _PACKAGE = os.path.dirname(os.path.dirname(leftovers.__file__))
@@ -229,7 +228,7 @@ class _ThreadingInterceptor:
             recording = self._scene.recording
             if recording.applied or started.pool is None:
                 summary = f"{type(error).__name__}: {str(error).partition(chr(10))[0]}"
-                recording.note("tells" if recording.applied else "logs", THREAD_ENDS + summary)
+                recording.note("tells" if recording.applied else "logs", f"a thread ends with {summary}")
             raise
         finally:
             local.team = local.started = None
