@@ -30,6 +30,11 @@ def test_a_task_that_always_queues_itself_is_found(lite, queue):
     assert [line["text"] for line in finding["story"]].count(finding["story"][-2]["text"]) == 2
 
 
+def test_a_task_that_asks_a_server_only_in_its_first_run_is_not_taken_to_poll(lite):
+    code = f"@app.task(acks_late=True)\ndef f(id):\n    {MARK} and requests.get(PAY)\n    f.delay(id)"
+    assert "queues_itself" in check(lite, code, "--call=7"), lite.report
+
+
 def test_a_counter_and_a_log_are_no_progress_and_the_harm_can_be_accepted(lite):
     code = """
         @app.task(acks_late=True, name="shop.renamed")

@@ -36,6 +36,12 @@ def test_a_client_that_retries_does_not_hide_the_error_path(lite):
     assert len(lite.report["findings"][0]["faults"]) == 3
 
 
+def test_a_baseline_that_accepts_two_faults_still_covers_a_client_with_two_tries(lite):
+    code = CHECKOUT.format(tries=2, pause_s=1, on_error=WRITES_OFF)
+    accept = "--accept=orders.cents different by two faults: written off on purpose"
+    assert check(lite, code, "--baseline=baseline.toml", accept) == [], lite.report
+
+
 def test_the_retries_of_urllib3_do_not_hide_it(lite):
     code = """
         from urllib3 import Retry

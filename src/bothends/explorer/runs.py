@@ -281,7 +281,7 @@ class SimulatedRun:
             if user_code is None or step is None or (queued := step.call) is None or queued.task is None:
                 return None
             self._clock.forward(_REQUEUED_S)
-            first = len(recording.boundaries)
+            first = recording.requeued_from = len(recording.boundaries)
             recording.most = first + steps_per_run
             recording.consumer, recording.message = name = ConsumerMessagePair(step.consumer, step.message)
             recording.note("retries", f"the queued task {plan.name.removesuffix('.delay')} runs")

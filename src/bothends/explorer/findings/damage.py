@@ -233,7 +233,9 @@ def _calls(recording: FaultInjectingRunRecorder) -> Counter[str]:
 
 def _trigger_of(evidence: FailedRunEvidence) -> HarmTriggerKind:
     faults = [_BY_FAULT.get(fault, HarmTriggerKind.DELAY) for fault in evidence.plan.values()]
-    if len(faults) > 1 and not isinstance(evidence.plan, MessageRacePlan | LastingFaultPlan):
+    # An error that lasts for two tries is also one of the pairs of depth 2, and baselines know its harms by that name.
+    is_one_error = isinstance(evidence.plan, LastingFaultPlan) and len(faults) > 2
+    if len(faults) > 1 and not (is_one_error or isinstance(evidence.plan, MessageRacePlan)):
         return HarmTriggerKind.PAIR
     return HarmTriggerKind.SWALLOWED if faults[-1] is HarmTriggerKind.ERROR and _is_swallowed(evidence) else faults[-1]
 

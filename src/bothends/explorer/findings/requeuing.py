@@ -30,14 +30,15 @@ def endless_task(
     No run can prove "never", so a task is spared if it may be waiting for someone else, or is still working through rows.
     """
     step = next((b for b in undisturbed.boundaries if _queues_itself(simulation, b)), None)
-    if step is None or step.call is None or _may_be_polling(simulation, undisturbed, step):
+    if step is None or step.call is None or _only_reads_rows(undisturbed, step):
         return None
     endings = []
     for runs in (1, RUNS_IN_A_ROW // 2, RUNS_IN_A_ROW):
         if not may_run():
             return None
         endings.append(run(RequeuingPlan(step.call.name, runs)))
-        if endings[-1].recording.requeued is None:
+        recording = endings[-1].recording
+        if recording.requeued is None or _reads_an_answer(simulation, recording, recording.requeued):
             return None
     short, half, whole = endings
     if _rows_changed(simulation.start, whole.saved_state) > _rows_changed(simulation.start, half.saved_state):
@@ -57,15 +58,23 @@ def _queues_itself(simulation: CheckerSimulation, b: FaultBoundary) -> bool:
     return b.call.name.removesuffix(".delay") in names and not is_ignored
 
 
-def _may_be_polling(simulation: CheckerSimulation, recording: FaultInjectingRunRecorder, queuing: FaultBoundary) -> bool:
-    """Returns whether the task may be waiting for something that never happens in a check: it reads another system's answer,
-    or it reads the database and does no work."""
-    steps = [b for b in recording.boundaries if b.users and b.message == queuing.message and b.call != queuing.call]
-    reads_answers = simulation.project is not None and bool(simulation.project.servers.asked)
-    calls = [b.call for b in steps if b.call is not None and not b.call.name.startswith("cache.")]
-    if any(call.reads or (call.scope and reads_answers) for call in calls):
-        return True
+def _other_steps(recording: FaultInjectingRunRecorder, queuing: FaultBoundary) -> list[FaultBoundary]:
+    """Returns what else the task has done in the run in which it has queued itself."""
+    steps = recording.boundaries[recording.requeued_from :]
+    return [b for b in steps if b.users and b.message == queuing.message and b.call != queuing.call]
+
+
+def _only_reads_rows(recording: FaultInjectingRunRecorder, queuing: FaultBoundary) -> bool:
+    """Returns whether this run of the task reads the database and does no work, so that it may be waiting for a row."""
+    steps = _other_steps(recording, queuing)
     return any(b.kind is FaultPointKind.SQL for b in steps) and not any(map(is_effect, steps))
+
+
+def _reads_an_answer(simulation: CheckerSimulation, recording: FaultInjectingRunRecorder, queuing: FaultBoundary) -> bool:
+    """Returns whether this run of the task reads another system's answer, which never changes in a check."""
+    reads_answers = simulation.project is not None and bool(simulation.project.servers.asked)
+    calls = [b.call for b in _other_steps(recording, queuing) if b.call is not None and not b.call.name.startswith("cache.")]
+    return any(call.reads or (call.scope and reads_answers) for call in calls)
 
 
 def _rows_changed(start: CheckerStateSnapshot, end: CheckerStateSnapshot) -> int:

@@ -148,6 +148,5 @@ Plan = Mapping[int, Fault]
 class LastingFaultPlan(dict[int, Fault]):
     """A plan in which the error of an outside call lasts until the attempt ends, so that a client's own retries fail too.
 
-    It starts with the first error. Its first run adds the same fault at each retry, and later runs only replay those. Together
-    they count as one fault.
+    It starts with the first error. Its first run adds the same fault at each retry, and later runs only replay those.
     """

@@ -151,6 +151,8 @@ class FaultInjectingRunRecorder:
         """After an undisturbed run, the tables that have each value which no table had at the start."""
         self.requeued: FaultBoundary | None = None
         """The step at which the last run of a ``RequeuingPlan`` has queued the same task again."""
+        self.requeued_from = 0
+        """The number of that run's first step."""
         self.retries = 0
         """How often the attempt has repeated the outside call that got the run's first fault, if that was an error."""
         self.retries_for_ever = False

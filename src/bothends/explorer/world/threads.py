@@ -37,7 +37,6 @@ from bothends.testing.guard import SideEffectGuardForTests, SideEffectKind, Sour
 from bothends.testing.leftovers import AbortableThreadJob
 from bothends.testing.patches import replacing
 
-"""The prefix of the timeline line for an error that leaves a thread, or a job of a pool."""
 _STANDARD = sysconfig.get_path("stdlib")
 _PACKAGE = os.path.dirname(os.path.dirname(leftovers.__file__))
 _WRAPPERS = (__file__, clients.__file__, leftovers.__file__, thread_inheritance.__file__)
