@@ -373,7 +373,7 @@ def _is_plain_json(value: object) -> bool:
         return all(map(_is_plain_json, value.values()))
     if isinstance(value, list):
         return all(map(_is_plain_json, value))
-    return value is None or isinstance(value, str | int | float)
+    return value is None or type(value) in (str, int, float, bool)
 
 
 def _without_transaction(function: Callable[..., Any]) -> inspect.Signature:

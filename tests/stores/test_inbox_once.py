@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from datetime import timedelta
 from decimal import Decimal
+from http import HTTPMethod
 from typing import Annotated, Any
 
 import asyncpg
@@ -113,6 +114,9 @@ async def test_a_result_that_a_duplicate_would_get_as_another_type_is_logged_onc
         assert caplog.text.count("inbox_result_untyped") == 1
         assert [await awaited("m5"), await awaited("m5")] == [(7, 8), [7, 8]]
         assert caplog.text.count("inbox_result_untyped") == 2
+        with_enum = once(lambda tx, id: HTTPMethod.GET)
+        assert [type(with_enum("m6")), type(with_enum("m6"))] == [HTTPMethod, str]
+        assert caplog.text.count("inbox_result_untyped") == 3
     finally:
         await other.dispose()
 
