@@ -5,6 +5,8 @@
 
 from typing import Literal, NamedTuple
 
+from bothends.core import consequences
+
 
 class ProblemKind(NamedTuple):
     """One kind of problem. A name can be listed both as a finding and as a warning."""
@@ -68,7 +70,8 @@ SECTIONS: dict[str, tuple[ProblemKind, ...]] = {
         ProblemKind(
             "events_missing",
             "[Published events have not arrived](lost-events.md#findings).",
-            "Run the resend command that the finding includes, or give the events up with `bothends missing dismiss`.",
+            "Run the resend command that the finding includes, or give the events up with `bothends missing dismiss`; "
+            f"{consequences.DISMISS}.",
             alert="at_once",
         ),
         ProblemKind(
@@ -82,7 +85,7 @@ SECTIONS: dict[str, tuple[ProblemKind, ...]] = {
             "not_verified",
             "For ten minutes, [no manifest has arrived or been compared](lost-events.md#findings) with the consumer's inbox.",
             "Check the producer's relay, and run `bothends topics check`. If the producer is gone for good, run `bothends "
-            "missing dismiss`.",
+            f"missing dismiss`; {consequences.DISMISS}.",
             critical=False,
         ),
     ),
