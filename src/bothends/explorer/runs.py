@@ -162,7 +162,7 @@ class SimulatedRun:
         if isinstance(plan, MessageRacePlan) and plan.task is not None and self.recording.beside is None:
             self._living(WORKER, lambda: self._run_task(plan))
         if isinstance(plan, RequeuingPlan):
-            self.recording.requeued = self._run_requeued(plan)
+            plan.queued_again = self._run_requeued(plan)
         if then is None or isinstance(plan, RequeuingPlan):
             return
         if self._follow_ups is not None and self._follow_ups.let_pass(_AFTERWARDS_S):
@@ -281,13 +281,13 @@ class SimulatedRun:
             if user_code is None or step is None or (queued := step.call) is None or queued.task is None:
                 return None
             self._clock.forward(_REQUEUED_S)
-            first = recording.requeued_from = len(recording.boundaries)
+            first = len(recording.boundaries)
             recording.most = first + steps_per_run
             recording.consumer, recording.message = name = ConsumerMessagePair(step.consumer, step.message)
             recording.note("retries", f"the queued task {plan.name.removesuffix('.delay')} runs")
             self._living(WORKER, partial(self._run_aside, name, user_code.in_context(queued.task)))
             self._simulation.end_users_process()
-            steps = recording.boundaries[first:]
+            steps = plan.last_steps = recording.boundaries[first:]
             step = next((b for b in steps if b.call is not None and b.call == queued and is_queued_at_once(b.call)), None)
         return step
 

@@ -256,7 +256,7 @@ class FaultSearch:
         """Returns whether the code itself has repeated the call at boundary ``number`` after its error, more often than it
         does anyway. It has then not shown what it does when the call fails for good."""
         steps = self.undisturbed.recording.boundaries
-        retries = ending.recording.retries
+        retries = ending.recording.retries.count
         return retries > 0 and retries > sum(b.repeats(steps[number]) for b in steps[number + 1 :])
 
     def _try(self, plan: Plan) -> SimulatedRunResult | None:
@@ -266,7 +266,7 @@ class FaultSearch:
             return None
         try:
             ending = self._run(plan)
-            if ending.recording.retries_for_ever:  # it has no error path, and the long wait may rightly change the result
+            if ending.recording.retries.are_endless:  # it has no error path, and the long wait may rightly change the result
                 return None
             verdict = self.references.verdict(ending, plan)
         except RunRefusedByGuard:

@@ -95,7 +95,8 @@ class RunDamageAssessor:
         undone = None
         is_in_a_row = all(_BY_FAULT.get(fault) in _IN_A_ROW for fault in evidence.plan.values())
         if ending.runaway is None and further != effects and is_in_a_row:
-            whole = [self._undone(evidence, repeat, further, by) for repeat in repeats if repeat.is_whole]
+            known = further | _doubled_by_retries(evidence, effects)
+            whole = [self._undone(evidence, repeat, known, by) for repeat in repeats if repeat.is_whole]
             undone = min(whole, key=lambda damage: sum(len(harm.tables) for harm in damage.harms), default=None)
         lacking = RunVerdict() if undone is None else undone.evidence.verdict
         harms = {effect._replace(by=by) for effect in further if not _is_of_the_retry(effect, lacking)}
@@ -217,6 +218,15 @@ def _explained_by(repeats: Iterable[RepeatedCallRun], ending: SimulatedRunResult
     run ``ending`` has finished."""
     alike = (repeat for repeat in repeats if repeat.ending.runaway is None or ending.runaway is not None)
     return {harm.effect: harm for repeat in alike for harm in repeat.harms}
+
+
+def _doubled_by_retries(evidence: FailedRunEvidence, effects: Set[ObservedHarm]) -> set[ObservedHarm]:
+    """Returns the duplicates that a client's own retries make during a lasting error. The run with a single error reports them,
+    and they are not work that was left undone."""
+    if not isinstance(evidence.plan, LastingFaultPlan):
+        return set()
+    calls = {(f"call {b.call.name}",) for b in evidence.ending.recording.applied if b.call is not None}
+    return {effect for effect in effects if effect.how is HarmKind.DOUBLED and effect.tables in calls}
 
 
 def _is_of_the_retry(effect: ObservedHarm, lacking: RunVerdict) -> bool:

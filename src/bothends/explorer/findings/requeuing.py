@@ -1,7 +1,7 @@
 """Finds a task that queues itself again without end: at once, with the same arguments, and in every run."""
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from bothends.explorer.databases.saved_states import CheckerStateSnapshot
 from bothends.explorer.findings.calls import is_effect
@@ -30,21 +30,21 @@ def endless_task(
     No run can prove "never", so a task is spared if it may be waiting for someone else, or is still working through rows.
     """
     step = next((b for b in undisturbed.boundaries if _queues_itself(simulation, b)), None)
-    if step is None or step.call is None or _only_reads_rows(undisturbed, step):
+    if step is None or step.call is None or _only_reads_rows(undisturbed.boundaries, step):
         return None
+    plans = [RequeuingPlan(step.call.name, runs) for runs in (1, RUNS_IN_A_ROW // 2, RUNS_IN_A_ROW)]
     endings = []
-    for runs in (1, RUNS_IN_A_ROW // 2, RUNS_IN_A_ROW):
+    for plan in plans:
         if not may_run():
             return None
-        endings.append(run(RequeuingPlan(step.call.name, runs)))
-        recording = endings[-1].recording
-        if recording.requeued is None or _reads_an_answer(simulation, recording, recording.requeued):
+        endings.append(run(plan))
+        if plan.queued_again is None or _reads_an_answer(simulation, plan.last_steps, plan.queued_again):
             return None
     short, half, whole = endings
     if _rows_changed(simulation.start, whole.saved_state) > _rows_changed(simulation.start, half.saved_state):
         return None
-    assert short.recording.requeued is not None
-    story = story_of(short.recording, {}, marked=(short.recording.requeued, "the same task is queued again, without a delay"))
+    assert plans[0].queued_again is not None
+    story = story_of(short.recording, {}, marked=(plans[0].queued_again, "the same task is queued again, without a delay"))
     ended = f"{step.text} is still queued after {RUNS_IN_A_ROW} runs in a row"
     finding = Finding(FindingCause.QUEUES_ITSELF, step.consumer, (), step.where, tuple(story), (ended,))
     return finding, ObservedHarm((f"call {step.call.name}",), "", HarmKind.STUCK)
@@ -58,22 +58,21 @@ def _queues_itself(simulation: CheckerSimulation, b: FaultBoundary) -> bool:
     return b.call.name.removesuffix(".delay") in names and not is_ignored
 
 
-def _other_steps(recording: FaultInjectingRunRecorder, queuing: FaultBoundary) -> list[FaultBoundary]:
+def _other_steps(run: Sequence[FaultBoundary], queuing: FaultBoundary) -> list[FaultBoundary]:
     """Returns what else the task has done in the run in which it has queued itself."""
-    steps = recording.boundaries[recording.requeued_from :]
-    return [b for b in steps if b.users and b.message == queuing.message and b.call != queuing.call]
+    return [b for b in run if b.users and b.message == queuing.message and b.call != queuing.call]
 
 
-def _only_reads_rows(recording: FaultInjectingRunRecorder, queuing: FaultBoundary) -> bool:
+def _only_reads_rows(run: Sequence[FaultBoundary], queuing: FaultBoundary) -> bool:
     """Returns whether this run of the task reads the database and does no work, so that it may be waiting for a row."""
-    steps = _other_steps(recording, queuing)
+    steps = _other_steps(run, queuing)
     return any(b.kind is FaultPointKind.SQL for b in steps) and not any(map(is_effect, steps))
 
 
-def _reads_an_answer(simulation: CheckerSimulation, recording: FaultInjectingRunRecorder, queuing: FaultBoundary) -> bool:
+def _reads_an_answer(simulation: CheckerSimulation, run: Sequence[FaultBoundary], queuing: FaultBoundary) -> bool:
     """Returns whether this run of the task reads another system's answer, which never changes in a check."""
     reads_answers = simulation.project is not None and bool(simulation.project.servers.asked)
-    calls = [b.call for b in _other_steps(recording, queuing) if b.call is not None and not b.call.name.startswith("cache.")]
+    calls = [b.call for b in _other_steps(run, queuing) if b.call is not None and not b.call.name.startswith("cache.")]
     return any(call.reads or (call.scope and reads_answers) for call in calls)
 
 

@@ -357,6 +357,10 @@ class RequeuingPlan(dict[int, Fault]):
         super().__init__()
         self.name = name
         self.runs = runs
+        self.last_steps: list[FaultBoundary] = []
+        """The steps of the task's last run."""
+        self.queued_again: FaultBoundary | None = None
+        """The step at which that run has queued the same task again."""
 
 
 def is_queued_at_once(call: RecordedExternalCall) -> bool:

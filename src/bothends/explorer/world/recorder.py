@@ -16,16 +16,8 @@ from itertools import islice
 from types import FrameType
 from typing import Any, NoReturn
 
-from bothends.explorer.world.boundaries import (
-    ARRIVALS,
-    RELAY,
-    Crash,
-    Fault,
-    FaultBoundary,
-    FaultPointKind,
-    LastingFaultPlan,
-    Plan,
-)
+from bothends.explorer.world.boundaries import ARRIVALS, RELAY, Crash, Fault, FaultBoundary, FaultPointKind, Plan
+from bothends.explorer.world.retries import CallRetries
 from bothends.explorer.world.turns import RacingMessageThread
 from bothends.testing.guard import SourceLocation
 from bothends.testing.stand_ins import RecordedExternalCall
@@ -37,9 +29,6 @@ ENDS_AN_ATTEMPT = ("raises", "retries", "outcome", "undone", "waits", "starts")
 Place = tuple[SourceLocation, ...]
 """A line of the user's code, followed by the user's lines that called it. One helper with two callers makes two places."""
 
-_RETRIES_MAX = 50
-_RETRYING_S = 86_400.0
-"""A client that retries a call more often or for longer than this is taken to retry for ever."""
 _FRAMES_MAX = 400
 _ASK_S = 1.0
 
@@ -149,16 +138,7 @@ class FaultInjectingRunRecorder:
         """The calls of a function that have ended without an error or a refusal."""
         self.new_values: dict[str, set[str]] = {}
         """After an undisturbed run, the tables that have each value which no table had at the start."""
-        self.requeued: FaultBoundary | None = None
-        """The step at which the last run of a ``RequeuingPlan`` has queued the same task again."""
-        self.requeued_from = 0
-        """The number of that run's first step."""
-        self.retries = 0
-        """How often the attempt has repeated the outside call that got the run's first fault, if that was an error."""
-        self.retries_for_ever = False
-        """Whether the retries have outlasted the error of a ``LastingFaultPlan``."""
-        self._failed_call: FaultBoundary | None = None
-        self._is_plan_open = isinstance(plan, LastingFaultPlan) and len(plan) == 1
+        self.retries = CallRetries(plan)
         self._is_meeting = False
         self._names: dict[tuple[str, str], str] = {}
         self._members: dict[str, tuple[str, ...]] = {}
@@ -256,12 +236,12 @@ class FaultInjectingRunRecorder:
             self.places[number] = (where, *users_place(self._is_users))
         if self.applied and kind in ARRIVALS:
             self._end_attempt()
-        if self._failed_call is not None and boundary.repeats(self._failed_call):
-            self._note_retry(self._failed_call, number)
+        if (failed := self.retries.failed_call) is not None and boundary.repeats(failed):
+            self.retries.note(failed, number, self.passed_s() - self.reached_s[failed.number])
         fault = self.plan.get(number)
         if fault is not None:
             if call is not None and fault.is_error and not self.applied:
-                self._failed_call = boundary
+                self.retries.failed_call = boundary
             self.applied.append(boundary)
             self.note("fault", fault.value)
             if fault is Fault.CRASH_BEFORE:
@@ -276,16 +256,8 @@ class FaultInjectingRunRecorder:
                 return Fault.CRASH_AFTER
         return fault
 
-    def _note_retry(self, failed: FaultBoundary, number: int) -> None:
-        """Counts a retry of the ``failed`` call at boundary ``number``, and plans the same error for it if the error lasts."""
-        self.retries += 1
-        if self._is_plan_open and isinstance(self.plan, LastingFaultPlan):
-            self.retries_for_ever = self.retries > _RETRIES_MAX or self.passed_s() - self.reached_s[failed.number] > _RETRYING_S
-            if not self.retries_for_ever:
-                self.plan[number] = self.plan[failed.number]
-
     def _end_attempt(self) -> None:
-        self._failed_call = None
+        self.retries.failed_call = None
         self.between_attempts()
 
     def take_turns(self, *, to_the_end: bool = False) -> None:
