@@ -272,22 +272,6 @@ def test_a_queue_that_is_declared_anew_at_once_is_reported_as_lost(
         until(lambda: losses(desk) == [f"queue:{queue}"])
 
 
-def test_a_queue_that_is_declared_anew_at_once_is_read_on(
-    desk: Desk, broker: Broker, channel: Any, queue: str, kind: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """RabbitMQ 3.10 does not tell the readers of a quorum queue, so they must find out themselves. Here no reader is told."""
-    monkeypatch.setattr("bothends.brokers.rabbitmq.queues._QUIET_S", 0.1)
-    monkeypatch.setattr("bothends.brokers.rabbitmq.reading.RabbitChannelReceiver._cancelled", lambda *_: None)
-    desk.declare(lambda event, ctx: desk.note(ctx), topic=f"queue:{queue}", ordered=False)
-    with working(desk, broker):
-        send(channel, queue, [1])
-        until(lambda: len(desk.effects()) == 1)
-        channel.queue_delete(queue)
-        declare(channel, queue, kind)
-        send(channel, queue, [2, 3])
-        until(lambda: len(desk.effects()) == 3)
-
-
 @pytest.mark.parametrize("kind", ["classic"], indirect=True)
 def test_a_queue_that_another_program_reads_exclusively_is_a_trouble(
     desk: Desk, broker: Broker, channel: Any, queue: str, monkeypatch: pytest.MonkeyPatch

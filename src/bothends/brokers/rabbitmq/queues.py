@@ -30,8 +30,6 @@ PREFETCH = 100
 """The largest prefetch count of a worker. Other workers can take the rest."""
 _LATE_S = 2.0
 """Seconds for which a message may wait here before the prefetch count is lowered."""
-_QUIET_S = 30.0
-"""Seconds without a message after which a reader checks that the queue still has consumers."""
 _DENIED, _NOT_FOUND = 403, 404
 
 
@@ -177,12 +175,10 @@ class _RabbitQueueReader(RabbitChannelReceiver):
         self._unsettled: dict[int, Any] = {}
         """The method frame of each message that was handed out, by its offset."""
         self._arrived: deque[tuple[Any, Any, bytes, float]] = deque()
-        self._quiet_since_s = time.monotonic()
         super().__init__(connection, wake, PREFETCH)
 
     def _arrive(self, _: Any, method: Any, properties: Any, body: bytes) -> None:
-        self._quiet_since_s = time.monotonic()
-        self._arrived.append((method, properties, body, self._quiet_since_s))
+        self._arrived.append((method, properties, body, time.monotonic()))
         self._wake()
 
     def consume(self, prefetch: int) -> None:
@@ -219,21 +215,6 @@ class _RabbitQueueReader(RabbitChannelReceiver):
             return False
         return True
 
-    def _is_forgotten(self) -> bool:
-        """Returns whether messages wait in the queue, and the server knows no consumer of it. RabbitMQ 3.10 does not cancel the
-        consumers of a quorum queue that is deleted and declared again at once. This does not prove a deletion, since a cluster
-        also leaves out the consumers of a node that it cannot reach."""
-        self._quiet_since_s = time.monotonic()
-        try:
-            channel = self._connection.channel()
-            found = self._connection.ask(channel, "queue_declare", self._name, passive=True).method
-        except ChannelClosedByBroker as error:
-            raise QueueLost(str(error), deleted="no queue" in error.reply_text) from error
-        except PublishError as error:
-            raise QueueLost(str(error)) from error
-        self._connection.close_channel(channel)
-        return bool(found.message_count and not found.consumer_count)
-
     def take(self, most: int) -> list[QueueDelivery]:
         if not (self.is_open and self._connection.is_open):
             if self.timed_out:
@@ -252,9 +233,6 @@ class _RabbitQueueReader(RabbitChannelReceiver):
                 self.consume(prefetch)
             except PublishError as error:
                 raise QueueLost(str(error)) from error
-        is_quiet = self._consumer and not self._arrived and time.monotonic() > self._quiet_since_s + _QUIET_S
-        if is_quiet and not self._stopping and may_begin() and self._is_forgotten():
-            raise QueueLost("the server no longer knows the subscription")
         taken: list[QueueDelivery] = []
         while self._arrived and len(taken) < most:
             method, properties, body, _ = self._arrived.popleft()
