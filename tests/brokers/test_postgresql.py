@@ -434,6 +434,8 @@ def password() -> str:
 
 
 def test_the_url_of_an_application_works(url: str) -> None:
+    with closing(open_broker(url)) as broker:  # creating the broker's tables takes further connections
+        broker.create_topic("first", 1)
     ASKED.clear()
     given = (
         url.replace("postgresql://", "postgresql+asyncpg://") + "?ssl=prefer&retention_days=0"
