@@ -91,7 +91,8 @@ def failed_routes(ends, values=(), by_path=()):
             fields = route.takes.__struct_fields__
             required = set(fields[: len(fields) - len(route.takes.__struct_defaults__)])
             own = {"/resend": _RESEND, **dict(by_path)}.get(route.path.removeprefix("/api"))
-            fitting = [own] if own else [one for one in values if required <= one.keys()] if required else [{}]
+            complete = [one for one in values if all(one.get(name) is not None for name in required)]
+            fitting = [own] if own else complete if required else [{}]
             assert fitting or not values, f"no values for {route.path}"
             for one in fitting:
                 query = {name: one[name] for name in own or required if f"{{{name}}}" not in route.path}
