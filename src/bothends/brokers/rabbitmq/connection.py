@@ -179,6 +179,12 @@ class RabbitConnection:
         return str((self._pika.server_properties or {}).get("cluster_name", ""))
 
     @property
+    def major_version(self) -> int:
+        """The server's major version, or 0 if it names none."""
+        major = str((self._pika.server_properties or {}).get("version", "")).partition(".")[0]
+        return int(major) if major.isdecimal() else 0
+
+    @property
     def frame_max(self) -> int:
         """The size of the largest frame, as agreed with the server."""
         return int(self._pika.params.frame_max)
