@@ -9,7 +9,6 @@ import sys
 import textwrap
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
 from datetime import UTC, datetime
 from typing import Any
 
@@ -21,7 +20,6 @@ from bothends import ConfigError, ForeignJson, Retry, Service
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Partition, StartAt
 from bothends.brokers.queue.subscription import QueueSubscription
-from bothends.brokers.rabbitmq import queues
 from bothends.engine.worker import Worker
 from bothends.engine.worker.events import BatchHandled
 from bothends.features import wiring
@@ -260,7 +258,6 @@ def losses(desk: Desk) -> list[str]:
     return [(json.loads(detail) if isinstance(detail, str) else detail)["topic"] for (detail,) in found]
 
 
-@pytest.mark.parametrize("kind", ["classic"], indirect=True)  # RabbitMQ 3.10 does not tell the readers of a quorum queue
 def test_a_queue_that_is_declared_anew_at_once_is_reported_as_lost(
     desk: Desk, broker: Broker, channel: Any, queue: str, kind: str
 ) -> None:
@@ -271,61 +268,8 @@ def test_a_queue_that_is_declared_anew_at_once_is_reported_as_lost(
         assert losses(desk) == []
         channel.queue_delete(queue)
         declare(channel, queue, kind)
-        until(lambda: losses(desk) == [f"queue:{queue}"])
-
-
-def test_a_queue_that_is_declared_anew_at_once_is_read_on(
-    desk: Desk, broker: Broker, channel: Any, queue: str, kind: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """RabbitMQ 3.10 (``make versions-rabbitmq``) keeps the new quorum queue's messages for the old subscription."""
-    monkeypatch.setattr(queues, "_QUIET_S", 1.0)
-    desk.declare(lambda event, ctx: desk.note(ctx), topic=f"queue:{queue}", ordered=False)
-    with working(desk, broker):
-        send(channel, queue, [1])
-        until(lambda: len(desk.effects()) == 1)
-        channel.queue_delete(queue)
-        declare(channel, queue, kind)
         send(channel, queue, [2, 3])
-        until(lambda: len(desk.effects()) == 3)
-
-
-def test_a_reader_that_keeps_replacing_its_channel_loses_no_message_and_no_auto_delete_queue(
-    amqp_url: str, channel: Any, topic_prefix: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A message is sent just before or just after each switch, and acknowledging it must not acknowledge the next one."""
-    monkeypatch.setattr(queues, "_QUIET_S", 0.0)
-    monkeypatch.setattr(queues, "_NOTIFYING_VERSION", 1_000)
-    queue, numbers, sent = f"{topic_prefix}mails", iter(range(0, 20, 2)), []
-    channel.queue_declare(queue, durable=True, auto_delete=True)
-
-    def sending_first(name: str, parity: int) -> None:
-        plain = getattr(queues._RabbitQueueReader, name)
-
-        def method(reader: Any, *arguments: Any) -> Any:
-            if reader._prefetch and len(sent) // 2 % 2 == parity and (number := next(numbers, None)) is not None:
-                sent.extend([number, number + 1])
-                send(channel, queue, sent[-2:])
-                until(lambda: is_empty(channel, queue))
-            return plain(reader, *arguments)
-
-        monkeypatch.setattr(queues._RabbitQueueReader, name, method)
-
-    sending_first("_open_channel", 0)
-    sending_first("consume", 1)
-    got, revoked = list[int](), list[object]()
-    with closing(open_broker(amqp_url)) as broker:
-        callbacks = {"assigned": lambda _: None, "revoked": lambda *told: revoked.append(told)}
-        with closing(broker.queues.subscribe("g", [f"queue:{queue}"], ordered=False, database=None, **callbacks)) as reading:
-
-            def all_were_read() -> bool:
-                for record in reading.poll(100, 0.05):
-                    got.append(json.loads(record.value)["amount"])
-                    reading.ack([record.origin])
-                return len(got) >= 20
-
-            until(all_were_read)
-            assert revoked == []
-    assert sorted(got) == list(range(20))
+        until(lambda: len(desk.effects()) == 3 and losses(desk) == [f"queue:{queue}"])
 
 
 @pytest.mark.parametrize("kind", ["classic"], indirect=True)

@@ -179,10 +179,8 @@ class RabbitConnection:
         return str((self._pika.server_properties or {}).get("cluster_name", ""))
 
     @property
-    def major_version(self) -> int:
-        """The server's major version, or 0 if it names none."""
-        major = str((self._pika.server_properties or {}).get("version", "")).partition(".")[0]
-        return int(major) if major.isdecimal() else 0
+    def is_version_3(self) -> bool:
+        return str((self._pika.server_properties or {}).get("version", "")).startswith("3.")
 
     @property
     def frame_max(self) -> int:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from typing import Any
 
-from pika.exceptions import ChannelClosedByBroker, ChannelClosedByClient
+from pika.exceptions import ChannelClosedByBroker
 
 from bothends.base.events import queue_of
 from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resource, Subscription
@@ -30,10 +30,7 @@ PREFETCH = 100
 """The largest prefetch count of a worker. Other workers can take the rest."""
 _LATE_S = 2.0
 """Seconds for which a message may wait here before the prefetch count is lowered."""
-_QUIET_S = 30.0
-"""Seconds without a message after which a reader replaces its channel, on a server before ``_NOTIFYING_VERSION``."""
-_NOTIFYING_VERSION = 4
-"""The first major version of RabbitMQ that is known to cancel the consumers of every deleted queue."""
+_PREFETCH_MAX = 65_535
 _DENIED, _NOT_FOUND = 403, 404
 
 
@@ -166,8 +163,7 @@ class _RabbitQueueReaderFactory:
 
 class _RabbitQueueReader(RabbitChannelReceiver):
     """Reads one RabbitMQ queue. Implements ``Reader``. ``take`` waits for the server only when reading starts or ends, and
-    when it changes the channel or the prefetch count. That count follows what the worker wants, because a quorum queue counts
-    deliveries."""
+    when it changes the prefetch count. That count follows what the worker wants, because a quorum queue counts deliveries."""
 
     def __init__(
         self, connection: RabbitConnection, partition: Partition, offsets: Iterator[int], wake: Callable[[], None]
@@ -180,19 +176,11 @@ class _RabbitQueueReader(RabbitChannelReceiver):
         self._unsettled: dict[int, Any] = {}
         """The method frame of each message that was handed out, by its offset."""
         self._arrived: deque[tuple[Any, Any, bytes, float]] = deque()
-        self._quiet_since_s, self._may_be_stale = time.monotonic(), connection.major_version < _NOTIFYING_VERSION
         super().__init__(connection, wake, PREFETCH)
 
-    def _arrive(self, channel: Any, method: Any, properties: Any, body: bytes) -> None:
-        if channel is not self._channel:
-            return  # its tag would name another message on the new channel; closing the old one returns it to the queue
-        self._quiet_since_s = time.monotonic()
-        self._arrived.append((method, properties, body, self._quiet_since_s))
+    def _arrive(self, _: Any, method: Any, properties: Any, body: bytes) -> None:
+        self._arrived.append((method, properties, body, time.monotonic()))
         self._wake()
-
-    def _ended(self, channel: Any = None, why: Exception | None = None) -> None:
-        if not isinstance(why, ChannelClosedByClient):  # the reader outlives a channel that it has replaced
-            super()._ended(channel, why)
 
     def consume(self, prefetch: int) -> None:
         """Starts consuming with this prefetch count. Raises PublishError, and also stores it as ``problem``.
@@ -204,6 +192,7 @@ class _RabbitQueueReader(RabbitChannelReceiver):
         try:
             self._connection.ask(self._channel, "basic_qos", prefetch_count=prefetch)
             self._connection.ask(self._channel, "basic_consume", self._name, self._arrive, consumer_tag=self._consumer)
+            self._prevent_silent_resubscription()
             if before:
                 self._connection.ask(self._channel, "basic_cancel", before)
         except ChannelClosedByBroker as error:
@@ -213,31 +202,15 @@ class _RabbitQueueReader(RabbitChannelReceiver):
             self.problem = error
             raise
 
-    def _is_due_for_new_channel(self) -> bool:
-        is_idle = bool(self._consumer) and not self._arrived and not self._unsettled
-        return self._may_be_stale and is_idle and time.monotonic() > self._quiet_since_s + _QUIET_S
+    def _prevent_silent_resubscription(self) -> None:
+        """Makes RabbitMQ 3 cancel the consumer when its quorum queue is deleted.
 
-    def _replace_channel(self) -> None:
-        """Continues on a new channel, unless a message arrives first. Raises PublishError.
-
-        If a quorum queue is deleted and declared again at once, RabbitMQ 3.10 assigns the new queue's messages to the old
-        subscriptions and never delivers them. It counts them as delivered, so no request reveals this. It releases them when
-        the channel closes. The old channel is closed last, because a queue may be deleted with its last consumer.
+        If the queue is declared again at once, RabbitMQ 3.10 subscribes the consumer to the new queue without notice, and then
+        never delivers the messages that it assigns to it. A quorum queue refuses new consumers on a channel with a global
+        prefetch limit, so this sets one that is too high to be reached. Setting the next consumer's prefetch count removes it.
         """
-        unused = self._open_channel()
-
-        def switch() -> None:  # runs in the connection's thread, so that no message arrives between the test and the change
-            nonlocal unused
-            if not self._arrived:
-                self._channel, unused, self._consumer = unused, self._channel, ""
-
-        try:
-            self._connection.run(switch)
-            if not self._consumer:
-                self.consume(self._prefetch)
-        finally:
-            self._connection.close_channel(unused)
-        self._quiet_since_s = time.monotonic()
+        if self._connection.is_version_3:
+            self._connection.ask(self._channel, "basic_qos", prefetch_count=_PREFETCH_MAX, global_qos=True)
 
     def _was_deleted(self) -> bool:
         """Returns whether the queue was deleted under this reader, even if there is a new one. The server also cancels a
@@ -267,14 +240,11 @@ class _RabbitQueueReader(RabbitChannelReceiver):
             raise QueueLost(
                 "the server has cancelled the subscription, or the connection was lost", deleted=self._was_deleted()
             )
-        if not self._stopping and may_begin():
+        if not self._stopping and may_begin() and (prefetch := self._better_prefetch(most)):
             try:
-                if prefetch := self._better_prefetch(most):
-                    self.consume(prefetch)
-                elif self._is_due_for_new_channel():
-                    self._replace_channel()
+                self.consume(prefetch)
             except PublishError as error:
-                raise QueueLost(str(error), deleted=self._was_deleted()) from error
+                raise QueueLost(str(error)) from error
         taken: list[QueueDelivery] = []
         while self._arrived and len(taken) < most:
             method, properties, body, _ = self._arrived.popleft()

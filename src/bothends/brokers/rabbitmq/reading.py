@@ -118,13 +118,9 @@ class RabbitChannelReceiver:
         self.timed_out = False
         """Whether the server has closed the channel because of its ``consumer_timeout``."""
         self._connection, self._wake = connection, wake
-        self._channel = self._open_channel()
+        self._channel = connection.channel(closed=self._ended)
+        connection.run(lambda: self._channel.add_on_cancel_callback(self._cancelled))
         connection.ask(self._channel, "basic_qos", prefetch_count=ahead)
-
-    def _open_channel(self) -> Channel:
-        channel = self._connection.channel(closed=self._ended)
-        self._connection.run(lambda: channel.add_on_cancel_callback(self._cancelled))
-        return channel
 
     def _cancelled(self, _: Any) -> None:
         self.is_cancelled = True
