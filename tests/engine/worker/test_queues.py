@@ -266,10 +266,12 @@ def test_a_queue_that_is_declared_anew_at_once_is_reported_as_lost(
         send(channel, queue, [1])
         until(lambda: len(desk.effects()) == 1)
         assert losses(desk) == []
-        channel.queue_delete(queue)
-        declare(channel, queue, kind)
-        send(channel, queue, [2, 3])
-        until(lambda: len(desk.effects()) == 3 and losses(desk) == [f"queue:{queue}"])
+        for number in (2, 3, 4):  # RabbitMQ 3 resubscribes the reader only if the declaration wins a race
+            channel.queue_delete(queue)
+            declare(channel, queue, kind)
+            send(channel, queue, [number])
+            until(lambda count=number: len(desk.effects()) == count)
+        until(lambda: set(losses(desk)) == {f"queue:{queue}"})
 
 
 @pytest.mark.parametrize("kind", ["classic"], indirect=True)

@@ -205,7 +205,7 @@ class _RabbitQueueReader(RabbitChannelReceiver):
     def _prevent_silent_resubscription(self) -> None:
         """Makes RabbitMQ 3 cancel the consumer when its quorum queue is deleted.
 
-        If the queue is declared again at once, RabbitMQ 3.10 subscribes the consumer to the new queue without notice, and then
+        If the queue is declared again at once, the server may subscribe the consumer to the new queue without notice, and then
         never delivers the messages that it assigns to it. A quorum queue refuses new consumers on a channel with a global
         prefetch limit, so this sets one that is too high to be reached. Setting the next consumer's prefetch count removes it.
         """
