@@ -156,6 +156,9 @@ with writes(1):
     first = post("/pay/card?to=%C3%A9", "both")
     again = asyncio.run(post("/pay/card?to=%C3%A9", "both", by=client("anna", AsyncClient)))
     assert (again.content, again["Idempotent-Replayed"]) == (first.content, "true")
+connections.settings["default"]["ATOMIC_REQUESTS"] = False
+with raises(ConfigError, "async"):
+    asyncio.run(post("/async", by=client("anna", AsyncClient)))
 for wrong, text in [(urls.Awaiting.as_view(), "async"), (urls.Awaiting.post, "async"), (urls.Guarded, "is a class")]:
     with raises(ConfigError, text):
         urls.idempotent()(wrong)

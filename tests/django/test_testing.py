@@ -243,7 +243,9 @@ def test_in_a_project_with_views_tasks_a_replica_and_parallel_tests(project):
                     self.assertEqual((h.settle().dead, seen), ([], [1]))
     """,
     )
-    project.write("manage.py", MANAGE.replace("\nexecute", "\nif __name__ == '__main__': execute"))  # workers import it
+    # Workers import manage.py. Those of Django 5.2 hang with Python's default start method, forkserver.
+    start = "\nimport multiprocessing\nif __name__ == '__main__': multiprocessing.set_start_method('spawn'); execute"
+    project.write("manage.py", MANAGE.replace("\nexecute", start))
     workers = 2 if project.url else 1  # without fork, Django's workers look for a copy of SQLite's mirror, and there is none
     assert "Ran 2 tests" in project.manage("test", "--noinput", f"--parallel={workers}", "shop.test_more")
 

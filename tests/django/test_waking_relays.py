@@ -2,6 +2,8 @@
 
 from tempfile import TemporaryDirectory
 
+from tests.django.task_projects import write_tasks
+
 PROGRAM = """
 import os
 import pytest
@@ -80,7 +82,7 @@ def test_a_commit_with_events_wakes_them_once_and_before_the_projects_callbacks(
 
 def test_a_task_call_wakes_them_with_or_without_a_transaction(project):
     project.settings('TASKS = {"default": {"BACKEND": "bothends.django.tasks.Backend", "OPTIONS": {"results": True}}}')
-    project.write("shop/tasks.py", "from django.tasks import task\n\n@task\ndef note(): ...\n")
+    write_tasks(project, "@task\ndef note(): ...\n")
     project.migrate()
     with TemporaryDirectory(prefix="be-") as folder:
         project.python(TASKS, BOTHENDS_RUNTIME_DIR=folder)

@@ -11,9 +11,10 @@ from hashlib import sha256
 from typing import Any, cast
 
 from asgiref.sync import iscoroutinefunction
-from django.core.exceptions import PermissionDenied, RequestDataTooBig
+from django.core.exceptions import PermissionDenied, RequestDataTooBig, SynchronousOnlyOperation
 from django.db import connections, transaction
 from django.http import HttpRequest, HttpResponseBase, RawPostDataException
+from django.utils.asyncio import async_unsafe
 
 from bothends.django.conf import configured, project_service
 from bothends.django.exchange import query_of, response_of
@@ -63,6 +64,7 @@ def idempotent[View: Callable[..., Any]](
                 raise ConfigError("idempotent() did not get a request: on a method, write @method_decorator(idempotent())")
             if request.method in calls.SAFE_METHODS:
                 return view(request, *arguments, **named)
+            _refuse_event_loop()
             try:
                 call = calls.call(
                     project_service().inbox,
@@ -81,6 +83,15 @@ def idempotent[View: Callable[..., Any]](
         return cast("View", once)
 
     return decorate
+
+
+def _refuse_event_loop() -> None:
+    """Raises ConfigError where Django would refuse a query. The ``dispatch`` method of an async class-based view is an ordinary
+    function, but it is called in the event loop."""
+    try:
+        async_unsafe(lambda: None)()
+    except SynchronousOnlyOperation as error:
+        raise ConfigError(_ASYNC) from error
 
 
 def _user_id(request: HttpRequest) -> Any:
