@@ -17,7 +17,12 @@ PATIENT = {"LEASE_S": 12, "CHECK_EVERY_S": 1, "EMPTY_FOR_S": 6}
 LONG_S = 2 * PATIENT["LEASE_S"] + PATIENT["EMPTY_FOR_S"]
 PHASES = 5
 TASKS = """
+from celery import current_task
+
 def work(name, seconds):
+    if current_task.request.delivery_info["redelivered"]:
+        with open("redelivered", "a") as file:
+            file.write(f"{name}\\n")
     time.sleep(seconds)
     effect(name)
     time.sleep(0.002)
@@ -93,6 +98,13 @@ def runs(project):
     return Counter(name for name in project.effects() if not name.startswith("called"))
 
 
+def redelivered(project):
+    """Counts the runs of messages that the broker has delivered again. Even without ``acks_late``, a task can finish in a child
+    process before the worker has sent its acknowledgement, and the worker can be killed then."""
+    (path := project.folder / "redelivered").touch()
+    return Counter(path.read_text().splitlines())
+
+
 def open_letters(project):
     """Returns the first argument and the reason of each open dead letter, by its number."""
     found = project.sql("select id, body, reason from bothends.dead_letters where state = 'open'")
@@ -165,8 +177,8 @@ def test_each_committed_call_runs_or_is_a_dead_letter(project):
     assert after.keys() == wanted
     repeated = Counter(name.split()[1] for name, count in after.items() if count > 1)
     assert "once" not in repeated
-    redriven = Counter(name for name, _ in letters.values())
-    assert [name for name, count in after.items() if name.split()[1] == "plain" and count > 1 + redriven[name]] == []
+    explained = Counter(name for name, _ in letters.values()) + redelivered(project)
+    assert [name for name, count in after.items() if name.split()[1] == "plain" and count > 1 + explained[name]] == []
     callers = (project.folder / "killed callers").stat().st_size
     print(f"{callers} callers, {kills(project)} relays and {PHASES} workers were killed; {len(wanted)} calls were committed")
     print(f"{len(before)} had run before the redrive; dead letters: {dict(reasons)}; run again: {dict(repeated)}")
