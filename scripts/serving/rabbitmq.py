@@ -10,6 +10,7 @@ from serving.machine import HOST, Unavailable, alive, ask, install_package, read
 from serving.service import Service
 
 RABBITMQ_4 = Conda.cached("rabbitmq-server=4.2")
+RABBITMQ_313 = Conda.cached("rabbitmq-server=3.13")
 DEBIAN = Path("/usr/lib/rabbitmq")
 
 
@@ -128,3 +129,18 @@ class RabbitMQ(Service):
     def answers(self) -> bool:
         """Whether it answers the protocol's header with a method, which a node does when all queues are there."""
         return ask(self.ports[0], b"AMQP\x00\x00\x09\x01", 1) == b"\x01"
+
+
+class RabbitMQ313(RabbitMQ):
+    """RabbitMQ 3.13 from conda-forge, which can be configured to ignore a channel's global prefetch limit."""
+
+    def __init__(self, name: str, ports: Sequence[int], variable: str, *, global_qos: bool) -> None:
+        super().__init__(name, ports, variable, RABBITMQ_313)
+        self._global_qos = global_qos
+
+    def up(self) -> None:
+        RABBITMQ_313.install()
+        super().up()
+
+    def configuration(self) -> str:
+        return super().configuration() + ("" if self._global_qos else "deprecated_features.permit.global_qos = false\n")

@@ -11,9 +11,10 @@ import time
 import uuid
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager
 from typing import Any
 
+from pika.data import LongLong
 from pika.exceptions import ChannelClosedByBroker
 
 from bothends.base.events import queue_of
@@ -30,8 +31,11 @@ PREFETCH = 100
 """The largest prefetch count of a worker. Other workers can take the rest."""
 _LATE_S = 2.0
 """Seconds for which a message may wait here before the prefetch count is lowered."""
+_EMPTY_S = 0.2
+"""Seconds for which a reader that polls leaves an empty queue alone."""
 _PREFETCH_MAX = 65_535
 _DENIED, _NOT_FOUND = 403, 404
+_PERMIT = "deprecated_features.permit.global_qos"
 
 
 class ExternalRabbitQueues:
@@ -82,6 +86,13 @@ def _name(topic: str) -> str:
 def _refusal(topic: str, error: ChannelClosedByBroker) -> PublishError:
     if error.reply_code == _NOT_FOUND:
         return PublishError(f"{topic!r}: {error.reply_text}", blame=Blame.TOPIC, reason="unknown_topic")
+    if "single active consumer" in error.reply_text:
+        return PublishError(
+            f"{topic!r} has a single active consumer, and RabbitMQ 3.13 with `{_PERMIT} = false` can lose the messages of such "
+            "a queue if it is recreated; remove that setting, or upgrade to RabbitMQ 4",
+            blame=Blame.TOPIC,
+            reason="denied",
+        )
     why = f"access denied: {error.reply_text}" if error.reply_code == _DENIED else error.reply_text
     return PublishError(
         f"{topic!r}: {why}; give this user read permission, and let no other program read it exclusively",
@@ -90,23 +101,17 @@ def _refusal(topic: str, error: ChannelClosedByBroker) -> PublishError:
     )
 
 
-def _is_stream(connection: RabbitConnection, queue: str) -> bool:
-    """Returns whether the queue is a stream. AMQP does not show a queue's type, so this tries to consume twice: only a stream
-    accepts an offset, and only a stream requires a prefetch limit. The first test keeps the second from taking an ordinary
-    queue's messages."""
-
-    def refusal(ahead: int, **arguments: str) -> str:
-        channel = connection.channel()
-        try:
-            connection.ask(channel, "basic_qos", prefetch_count=ahead)
-            connection.ask(channel, "basic_consume", queue, lambda *_: None, arguments=arguments)
-        except ChannelClosedByBroker as error:
-            return str(error.reply_text)
-        finally:
-            connection.close_channel(channel)
-        return ""
-
-    return not refusal(1, **{"x-stream-offset": "next"}) and "prefetch count is not set" in refusal(0)
+def _try_consuming(connection: RabbitConnection, queue: str, prefetch: int, **arguments: str) -> str:
+    """Returns why the server refuses this consumer, or an empty string. AMQP does not show a queue's type, but refusals do."""
+    channel = connection.channel()
+    try:
+        connection.ask(channel, "basic_qos", prefetch_count=prefetch)
+        connection.ask(channel, "basic_consume", queue, lambda *_: None, arguments=arguments)
+    except ChannelClosedByBroker as error:
+        return str(error.reply_text)
+    finally:
+        connection.close_channel(channel)
+    return ""
 
 
 class _RabbitQueueReaderFactory:
@@ -144,17 +149,39 @@ class _RabbitQueueReaderFactory:
 
     def reader(self, place: ConsumerQueueId, partition: Partition, wake: Callable[[], None]) -> Reader:
         topic, connection = place.topic, self._connected()
-        if _is_stream(connection, _name(topic)):
+        # Only a stream accepts an offset, and only a stream requires a prefetch limit. The first test keeps the second from
+        # taking an ordinary queue's messages.
+        refusal = _try_consuming(connection, _name(topic), 1, **{"x-stream-offset": "next"})
+        if not refusal and "prefetch count is not set" in _try_consuming(connection, _name(topic), 0):
             raise ConfigError(
                 f"{topic!r} is a stream, and a worker would miss the messages that arrive while it is down: bind a quorum "
                 "queue to the exchange that fills the stream and read that, or read the exchange as a topic"
             )
         before = self._last[topic].problem if topic in self._last else None
-        reader = self._last[topic] = _RabbitQueueReader(connection, partition, self._offsets[topic], wake)
+        polls = connection.version.startswith("3.13.") and "classic_queue" not in refusal and self._ignores_global_limit(topic)
+        reader_class = _PollingRabbitQueueReader if polls else _RabbitQueueReader
+        reader = self._last[topic] = reader_class(connection, partition, self._offsets[topic], wake)
         # Access was denied last time, so test it now. Otherwise the new assignment would count as the end of the outage.
         if before is not None and before.reason == "denied":
             reader.consume(1)
         return reader
+
+    def _ignores_global_limit(self, topic: str) -> bool:
+        """Returns whether the server lets a quorum queue have a consumer on a channel with a global prefetch limit. The test's
+        consumer has no credit, so it takes no message. It has a connection of its own, because a refusal closes that."""
+        no_credit = {"x-credit": {"credit": LongLong(0), "drain": False}}
+        with closing(self._nodes.connect()) as connection:
+            channel = connection.channel()
+            try:
+                connection.ask(channel, "basic_qos", prefetch_count=1, global_qos=True)
+                connection.ask(channel, "basic_consume", _name(topic), lambda *_: None, arguments=no_credit)
+            except ChannelClosedByBroker as error:
+                raise _refusal(topic, error) from error
+            except PublishError as error:
+                if "does not support global qos" in str(error):
+                    return False
+                raise
+        return True
 
     def close(self) -> None:
         if self._connection is not None:
@@ -189,12 +216,17 @@ class _RabbitQueueReader(RabbitChannelReceiver):
         because a queue may be deleted with its last consumer. Its messages stay with the channel.
         """
         before, self._consumer, self._prefetch = self._consumer, f"bothends-{uuid.uuid4().hex}", prefetch
-        try:
+        with self._storing_problem():
             self._connection.ask(self._channel, "basic_qos", prefetch_count=prefetch)
             self._connection.ask(self._channel, "basic_consume", self._name, self._arrive, consumer_tag=self._consumer)
             self._prevent_silent_resubscription()
             if before:
                 self._connection.ask(self._channel, "basic_cancel", before)
+
+    @contextmanager
+    def _storing_problem(self) -> Iterator[None]:
+        try:
+            yield
         except ChannelClosedByBroker as error:
             self.problem = _refusal(self._partition.topic, error)
             raise self.problem from error
@@ -209,7 +241,7 @@ class _RabbitQueueReader(RabbitChannelReceiver):
         never delivers the messages that it assigns to it. A quorum queue refuses new consumers on a channel with a global
         prefetch limit, so this sets one that is too high to be reached. Setting the next consumer's prefetch count removes it.
         """
-        if self._connection.is_version_3:
+        if self._connection.version.startswith("3."):
             self._connection.ask(self._channel, "basic_qos", prefetch_count=_PREFETCH_MAX, global_qos=True)
 
     def _was_deleted(self) -> bool:
@@ -240,11 +272,11 @@ class _RabbitQueueReader(RabbitChannelReceiver):
             raise QueueLost(
                 "the server has cancelled the subscription, or the connection was lost", deleted=self._was_deleted()
             )
-        if not self._stopping and may_begin() and (prefetch := self._better_prefetch(most)):
+        if not self._stopping and may_begin():
             try:
-                self.consume(prefetch)
+                self._request(most)
             except PublishError as error:
-                raise QueueLost(str(error)) from error
+                raise QueueLost(str(error), deleted=self._was_deleted()) from error
         taken: list[QueueDelivery] = []
         while self._arrived and len(taken) < most:
             method, properties, body, _ = self._arrived.popleft()
@@ -253,6 +285,10 @@ class _RabbitQueueReader(RabbitChannelReceiver):
             record = record_of(self._partition, offset, properties, method.routing_key, body, self._log)
             taken.append(QueueDelivery(record, method.delivery_tag, method.redelivered))
         return taken
+
+    def _request(self, wanted: int) -> None:
+        if prefetch := self._better_prefetch(wanted):
+            self.consume(prefetch)
 
     def _better_prefetch(self, wanted: int) -> int:
         """Returns the prefetch count to switch to when the worker wants ``wanted`` messages, or 0 to keep the current one."""
@@ -278,3 +314,31 @@ class _RabbitQueueReader(RabbitChannelReceiver):
     def close(self, timeout_s: float = 0.0) -> None:
         """Closes the channel after the pending acknowledgements. The server returns all other messages to the queue."""
         super().close()
+
+
+class _PollingRabbitQueueReader(_RabbitQueueReader):
+    """Fetches messages one by one, from a server on which ``_prevent_silent_resubscription`` has no effect.
+
+    No consumer is safe there. After the queue is recreated, it receives nothing. If it is then replaced or cancelled, the
+    acknowledgements for the old queue's messages also remove messages from the new queue.
+    """
+
+    _next_at_s = 0.0
+
+    def consume(self, prefetch: int) -> None:
+        """Fetches messages until so many are waiting here, or the queue is empty."""
+        with self._storing_problem():
+            while len(self._arrived) < prefetch:
+                if (message := self._connection.get(self._channel, self._name)) is None:
+                    self._next_at_s = time.monotonic() + _EMPTY_S
+                    return
+                self._arrive(None, *message)
+                if not may_begin():
+                    return
+
+    def _request(self, wanted: int) -> None:
+        if time.monotonic() >= self._next_at_s:
+            self.consume(min(PREFETCH, wanted))
+
+    def _was_deleted(self) -> bool:
+        return "no queue" in str(self.problem)
