@@ -9,6 +9,7 @@ import sys
 import textwrap
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
 from datetime import UTC, datetime
 from typing import Any
 
@@ -27,6 +28,7 @@ from bothends.message import Record, RecordPosition
 from bothends.stores import Store
 from bothends.stores.consumers import LOST_TOPIC
 from bothends.telemetry import outages
+from tests.engine.ownership.network import Network
 from tests.engine.worker.conftest import Desk
 from tests.engine.worker.looking import assigned
 from tests.engine.worker.working import Run, working
@@ -336,19 +338,56 @@ class Reader:
 
 
 @pytest.mark.parametrize("kind", ["quorum"], indirect=True)
+@pytest.mark.parametrize("last_kind", ["classic", "quorum"])
 def test_a_reader_that_holds_messages_of_a_recreated_queue_gets_and_keeps_the_new_ones(
-    broker: Broker, channel: Any, queue: str
+    broker: Broker, channel: Any, queue: str, last_kind: str
 ) -> None:
     reader = Reader(broker, f"queue:{queue}")
     for count in (1, 2, 3, 4):  # RabbitMQ 3 resubscribes the reader only if the declaration wins a race
         channel.queue_delete(queue)
-        declare(channel, queue, "quorum")
+        declare(channel, queue, last_kind if count == 4 else "quorum")
         send(channel, queue, [count])
         until(lambda count=count: reader.poll() == count)
     reader.subscription.stop_taking()
     reader.subscription.ack([record.origin for record in reader.got[:-1]])
     reader.subscription.close()
     until(lambda: left_in(channel, queue) == 1)
+
+
+def test_an_auto_delete_queue_with_a_long_name_is_read(broker: Broker, channel: Any, topic_prefix: str) -> None:
+    """The server cuts off a refusal that quotes such a name, and deletes the queue if a test of its type consumes from it."""
+    queue = topic_prefix.ljust(200, "x")
+    channel.queue_declare(queue, durable=True, auto_delete=True)
+    send(channel, queue, [1])
+    reader = Reader(broker, f"queue:{queue}")
+    until(lambda: reader.poll() == 1)
+    reader.subscription.close()
+
+
+@pytest.mark.parametrize("kind", ["quorum"], indirect=True)
+def test_a_paused_reader_counts_as_a_consumer_so_that_its_queue_does_not_expire(
+    broker: Broker, channel: Any, queue: str
+) -> None:
+    reader = Reader(broker, f"queue:{queue}")
+    until(lambda: reader.poll() == 0 and reader.calls)
+    reader.subscription.pause([Partition(f"queue:{queue}", 0)])
+    until(lambda: reader.poll() == 0 and channel.queue_declare(queue, passive=True).method.consumer_count == 1)
+    reader.subscription.close()
+
+
+@pytest.mark.parametrize("kind", ["quorum"], indirect=True)
+def test_a_poll_does_not_wait_for_a_message_that_is_slow_to_arrive(amqp_url: str, desk: Desk, channel: Any, queue: str) -> None:
+    with closing(Network(amqp_url)) as network, closing(open_broker(network.url.partition("?")[0])) as distant:
+        reader = Reader(distant.grouped(desk.store), f"queue:{queue}")
+        send(channel, queue, [1])
+        until(lambda: reader.poll() == 1)
+        network.flows.clear()
+        send(channel, queue, [2])
+        assert [reader.poll() for _ in range(4)] == [1] * 4
+        network.flows.set()
+        until(lambda: reader.poll() == 2)
+        assert reader.calls == [[Partition(f"queue:{queue}", 0)], 1, 1]
+        reader.subscription.close()
 
 
 @pytest.mark.parametrize("kind", ["classic"], indirect=True)

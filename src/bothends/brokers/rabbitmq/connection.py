@@ -27,7 +27,7 @@ from pika.exceptions import (
     ProbableAccessDeniedError,
     ProbableAuthenticationError,
 )
-from pika.spec import Basic, BasicProperties
+from pika.spec import BasicProperties
 
 from bothends.brokers.time_limit import may_begin, time_left
 from bothends.core.thread_context import empty_context
@@ -239,23 +239,6 @@ class RabbitConnection:
     def ask(self, channel: Channel, method: str, *arguments: Any, **options: Any) -> Any:
         """Calls a method of the channel and returns the server's answer. Raises ChannelClosedByBroker if the server refuses."""
         return self._request(lambda answer: getattr(channel, method)(*arguments, callback=answer, **options), channel)
-
-    def get(self, channel: Channel, queue: str) -> tuple[Any, Any, bytes] | None:
-        """Fetches one message. Returns its method frame, properties and body, or None if the queue is empty."""
-
-        def send(answer: Callable[[Any], None]) -> None:
-            def got(_: Channel, *message: Any) -> None:
-                channel.remove_callback(empty, [Basic.GetEmpty])
-                answer(message)
-
-            def empty(_: object) -> None:
-                answer(None)
-
-            channel.add_callback(empty, [Basic.GetEmpty])
-            channel.basic_get(queue, got)
-
-        message: tuple[Any, Any, bytes] | None = self._request(send, channel)
-        return message
 
     def channel(self, closed: Callable[[Channel, Exception], None] | None = None) -> Channel:
         """Opens a channel. If the server closes it, its waiting requests raise ChannelClosedByBroker. ``closed`` is called in

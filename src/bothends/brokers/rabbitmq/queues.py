@@ -12,10 +12,13 @@ import uuid
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
+from functools import partial
 from typing import Any
 
+from pika.channel import Channel
 from pika.data import LongLong
 from pika.exceptions import ChannelClosedByBroker
+from pika.spec import Basic
 
 from bothends.base.events import queue_of
 from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resource, Subscription
@@ -32,7 +35,11 @@ PREFETCH = 100
 _LATE_S = 2.0
 """Seconds for which a message may wait here before the prefetch count is lowered."""
 _EMPTY_S = 0.2
-"""Seconds for which a reader that polls leaves an empty queue alone."""
+"""Seconds between polls of an empty queue."""
+_POLLED_MAX = 32
+"""The most messages that a worker holds from a queue that it polls. Each takes a channel."""
+_NO_CREDIT = {"x-credit": {"credit": LongLong(0), "drain": False}}
+"""The arguments of a consumer that receives no messages."""
 _PREFETCH_MAX = 65_535
 _DENIED, _NOT_FOUND = 403, 404
 _PERMIT = "deprecated_features.permit.global_qos"
@@ -88,8 +95,8 @@ def _refusal(topic: str, error: ChannelClosedByBroker) -> PublishError:
         return PublishError(f"{topic!r}: {error.reply_text}", blame=Blame.TOPIC, reason="unknown_topic")
     if "single active consumer" in error.reply_text:
         return PublishError(
-            f"{topic!r} has a single active consumer, and RabbitMQ 3.13 with `{_PERMIT} = false` can lose the messages of such "
-            "a queue if it is recreated; remove that setting, or upgrade to RabbitMQ 4",
+            f"{topic!r} has a single active consumer, so it cannot be polled, which is the only safe way to read a quorum "
+            f"queue on RabbitMQ 3.13 with `{_PERMIT} = false`; remove that setting from the server, or upgrade to RabbitMQ 4",
             blame=Blame.TOPIC,
             reason="denied",
         )
@@ -101,7 +108,7 @@ def _refusal(topic: str, error: ChannelClosedByBroker) -> PublishError:
     )
 
 
-def _try_consuming(connection: RabbitConnection, queue: str, prefetch: int, **arguments: str) -> str:
+def _try_consuming(connection: RabbitConnection, queue: str, prefetch: int, arguments: dict[str, Any]) -> str:
     """Returns why the server refuses this consumer, or an empty string. AMQP does not show a queue's type, but refusals do."""
     channel = connection.channel()
     try:
@@ -112,6 +119,20 @@ def _try_consuming(connection: RabbitConnection, queue: str, prefetch: int, **ar
     finally:
         connection.close_channel(channel)
     return ""
+
+
+def _is_stream(connection: RabbitConnection, queue: str) -> bool:
+    """Only a stream accepts an offset, and only a stream requires a prefetch limit. The first test keeps the second from
+    taking an ordinary queue's messages."""
+    accepts_offset = not _try_consuming(connection, queue, 1, {"x-stream-offset": "next"})
+    return accepts_offset and "prefetch count is not set" in _try_consuming(connection, queue, 0, {})
+
+
+def _is_quorum_queue(connection: RabbitConnection, queue: str) -> bool:
+    """On RabbitMQ 3, a quorum queue refuses the first of these arguments, and a classic queue the second. The refusal also
+    names the type, but that part is cut off if the queue has a long name."""
+    refusal = _try_consuming(connection, queue, 1, {"x-cancel-on-ha-failover": True, "x-stream-offset": "next"})
+    return refusal.startswith("PRECONDITION_FAILED - invalid arg 'x-cancel-on-ha-failover'")
 
 
 class _RabbitQueueReaderFactory:
@@ -149,17 +170,14 @@ class _RabbitQueueReaderFactory:
 
     def reader(self, place: ConsumerQueueId, partition: Partition, wake: Callable[[], None]) -> Reader:
         topic, connection = place.topic, self._connected()
-        # Only a stream accepts an offset, and only a stream requires a prefetch limit. The first test keeps the second from
-        # taking an ordinary queue's messages.
-        refusal = _try_consuming(connection, _name(topic), 1, **{"x-stream-offset": "next"})
-        if not refusal and "prefetch count is not set" in _try_consuming(connection, _name(topic), 0):
+        if _is_stream(connection, _name(topic)):
             raise ConfigError(
                 f"{topic!r} is a stream, and a worker would miss the messages that arrive while it is down: bind a quorum "
                 "queue to the exchange that fills the stream and read that, or read the exchange as a topic"
             )
         before = self._last[topic].problem if topic in self._last else None
-        polls = connection.version.startswith("3.13.") and "classic_queue" not in refusal and self._ignores_global_limit(topic)
-        reader_class = _PollingRabbitQueueReader if polls else _RabbitQueueReader
+        may_need_polling = connection.version.startswith("3.13.") and _is_quorum_queue(connection, _name(topic))
+        reader_class = _PollingQueueReader if may_need_polling and self._ignores_global_limit(topic) else _RabbitQueueReader
         reader = self._last[topic] = reader_class(connection, partition, self._offsets[topic], wake)
         # Access was denied last time, so test it now. Otherwise the new assignment would count as the end of the outage.
         if before is not None and before.reason == "denied":
@@ -167,14 +185,13 @@ class _RabbitQueueReaderFactory:
         return reader
 
     def _ignores_global_limit(self, topic: str) -> bool:
-        """Returns whether the server lets a quorum queue have a consumer on a channel with a global prefetch limit. The test's
-        consumer has no credit, so it takes no message. It has a connection of its own, because a refusal closes that."""
-        no_credit = {"x-credit": {"credit": LongLong(0), "drain": False}}
+        """Returns whether the server lets a quorum queue have a consumer on a channel with a global prefetch limit. The test
+        has a connection of its own, because a refusal closes the connection."""
         with closing(self._nodes.connect()) as connection:
             channel = connection.channel()
             try:
                 connection.ask(channel, "basic_qos", prefetch_count=1, global_qos=True)
-                connection.ask(channel, "basic_consume", _name(topic), lambda *_: None, arguments=no_credit)
+                connection.ask(channel, "basic_consume", _name(topic), lambda *_: None, arguments=_NO_CREDIT)
             except ChannelClosedByBroker as error:
                 raise _refusal(topic, error) from error
             except PublishError as error:
@@ -200,13 +217,13 @@ class _RabbitQueueReader(RabbitChannelReceiver):
         self._name, self._stopping = _name(partition.topic), False
         self._consumer, self._prefetch = "", 0
         """The tag and the prefetch count of the current consumer."""
-        self._unsettled: dict[int, Any] = {}
-        """The method frame of each message that was handed out, by its offset."""
-        self._arrived: deque[tuple[Any, Any, bytes, float]] = deque()
+        self._unsettled: dict[int, tuple[Channel, Any]] = {}
+        """The channel and the method frame of each message that was handed out, by its offset."""
+        self._arrived: deque[tuple[Any, Any, bytes, float, Channel]] = deque()
         super().__init__(connection, wake, PREFETCH)
 
-    def _arrive(self, _: Any, method: Any, properties: Any, body: bytes) -> None:
-        self._arrived.append((method, properties, body, time.monotonic()))
+    def _arrive(self, channel: Channel, method: Any, properties: Any, body: bytes) -> None:
+        self._arrived.append((method, properties, body, time.monotonic(), channel))
         self._wake()
 
     def consume(self, prefetch: int) -> None:
@@ -231,7 +248,7 @@ class _RabbitQueueReader(RabbitChannelReceiver):
             self.problem = _refusal(self._partition.topic, error)
             raise self.problem from error
         except PublishError as error:
-            self.problem = error
+            self.problem = self.problem or error
             raise
 
     def _prevent_silent_resubscription(self) -> None:
@@ -279,9 +296,9 @@ class _RabbitQueueReader(RabbitChannelReceiver):
                 raise QueueLost(str(error), deleted=self._was_deleted()) from error
         taken: list[QueueDelivery] = []
         while self._arrived and len(taken) < most:
-            method, properties, body, _ = self._arrived.popleft()
+            method, properties, body, _, channel = self._arrived.popleft()
             offset = next(self._offsets)
-            self._unsettled[offset] = method
+            self._unsettled[offset] = channel, method
             record = record_of(self._partition, offset, properties, method.routing_key, body, self._log)
             taken.append(QueueDelivery(record, method.delivery_tag, method.redelivered))
         return taken
@@ -297,7 +314,7 @@ class _RabbitQueueReader(RabbitChannelReceiver):
             return 1 if is_late and self._prefetch > 1 else 0
         if self._prefetch == PREFETCH:
             return 0
-        held = sum(method.consumer_tag == self._consumer for method in self._unsettled.values())
+        held = sum(method.consumer_tag == self._consumer for _, method in self._unsettled.values())
         return min(PREFETCH, wanted) if held >= self._prefetch else 0
 
     def stop_taking(self) -> None:
@@ -308,7 +325,7 @@ class _RabbitQueueReader(RabbitChannelReceiver):
             self._connection.soon(lambda: self._channel.basic_cancel(self._consumer) if self._channel.is_open else None)
 
     def settle(self, offsets: Sequence[int]) -> None:
-        if tags := [self._unsettled.pop(offset).delivery_tag for offset in offsets if offset in self._unsettled]:
+        if tags := [self._unsettled.pop(offset)[1].delivery_tag for offset in offsets if offset in self._unsettled]:
             self._acknowledge(tags)
 
     def close(self, timeout_s: float = 0.0) -> None:
@@ -316,29 +333,81 @@ class _RabbitQueueReader(RabbitChannelReceiver):
         super().close()
 
 
-class _PollingRabbitQueueReader(_RabbitQueueReader):
-    """Fetches messages one by one, from a server on which ``_prevent_silent_resubscription`` has no effect.
+class _PollingQueueReader(_RabbitQueueReader):
+    """Requests each message of a quorum queue separately, on a server where ``_prevent_silent_resubscription`` has no effect.
 
-    No consumer is safe there. After the queue is recreated, it receives nothing. If it is then replaced or cancelled, the
-    acknowledgements for the old queue's messages also remove messages from the new queue.
+    A consumer there receives nothing after the queue is recreated. Moreover, once a channel has used the new queue, its
+    acknowledgements for the old queue remove messages from the new one. So each channel holds only one message at a time.
     """
 
-    _next_at_s = 0.0
+    def __init__(
+        self, connection: RabbitConnection, partition: Partition, offsets: Iterator[int], wake: Callable[[], None]
+    ) -> None:
+        self._channels: list[Channel] = []
+        self._free: deque[Channel] = deque()
+        self._unanswered: set[Channel] = set()
+        self._ready, self._next_at_s = 0, 0.0
+        """How many messages the queue had at the last answer, and when to poll it again if it had none."""
+        super().__init__(connection, partition, offsets, wake)
+        # This consumer keeps a queue with x-expires alive while the worker is paused or busy, and notices most deletions.
+        with self._storing_problem():
+            connection.ask(self._channel, "basic_consume", self._name, lambda *_: None, arguments=_NO_CREDIT)
 
     def consume(self, prefetch: int) -> None:
-        """Fetches messages until so many are waiting here, or the queue is empty."""
-        with self._storing_problem():
-            while len(self._arrived) < prefetch:
-                if (message := self._connection.get(self._channel, self._name)) is None:
-                    self._next_at_s = time.monotonic() + _EMPTY_S
-                    return
-                self._arrive(None, *message)
-                if not may_begin():
-                    return
+        """Requests the first message, and raises PublishError if the server refuses."""
+        try:
+            with self._storing_problem():
+                self._request(1)
+                for channel in self._channels:  # the server answers the requests of a channel in order
+                    self._connection.ask(channel, "basic_qos")
+        except PublishError as error:
+            self.close()
+            raise self.problem or error from None
 
     def _request(self, wanted: int) -> None:
-        if time.monotonic() >= self._next_at_s:
-            self.consume(min(PREFETCH, wanted))
+        """Does not wait for the answers, since a large message can take longer than a poll may."""
+        if self._unanswered or time.monotonic() < self._next_at_s:
+            return
+        missing = min(wanted - len(self._arrived), max(1, self._ready))
+        while len(self._free) < missing and len(self._channels) < _POLLED_MAX and may_begin():
+            self._add_channel()
+        for _ in range(min(missing, len(self._free))):
+            self._unanswered.add(channel := self._free.pop())
+            self._send(channel, channel.basic_get, self._name, self._got)
+
+    def _add_channel(self) -> None:
+        self._channels.append(channel := self._connection.channel(closed=self._ended))
+        self._send(channel, channel.add_callback, partial(self._got_none, channel), [Basic.GetEmpty], False)
+        self._free.append(channel)
+
+    def _send(self, channel: Channel, method: Callable[..., object], *arguments: Any) -> None:
+        self._connection.soon(lambda: method(*arguments) if channel.is_open else None)
+
+    def _got(self, channel: Channel, method: Any, properties: Any, body: bytes) -> None:
+        self._ready = method.message_count
+        self._arrive(channel, method, properties, body)
+        self._unanswered.discard(channel)
+        self._wake()
+
+    def _got_none(self, channel: Channel, _: Any) -> None:
+        self._ready, self._next_at_s = 0, time.monotonic() + _EMPTY_S
+        self._free.append(channel)
+        self._unanswered.discard(channel)
+
+    def _ended(self, _: Any = None, why: Exception | None = None) -> None:
+        if isinstance(why, ChannelClosedByBroker):
+            self.problem = _refusal(self._partition.topic, why)
+        super()._ended(_, why)
 
     def _was_deleted(self) -> bool:
-        return "no queue" in str(self.problem)
+        return "no queue" in str(self.problem) or super()._was_deleted()
+
+    def settle(self, offsets: Sequence[int]) -> None:
+        for channel, method in (self._unsettled.pop(offset) for offset in offsets if offset in self._unsettled):
+            self._send(channel, channel.basic_ack, method.delivery_tag)
+            self._free.append(channel)
+
+    def close(self, timeout_s: float = 0.0) -> None:
+        super().close()
+        for channel in self._channels:
+            self._connection.close_channel(channel)
