@@ -496,7 +496,8 @@ as long as the plain transaction.
 
 A relay and {workers} workers process {rate_per_s} events/s, without standby processes. Each kind of kill in the table is done
 {rounds} times, with SIGKILL. Latency is the time from the producer's COMMIT to the handler's statement, for events that were
-sent around a kill.
+sent around a kill. If the first row's median is more than a few milliseconds, the machine could barely sustain that rate, and
+all rows include the time spent in the backlog.
 
 The pause is the longest time for which a partition made no progress. Most of the pause is Python's startup time, or Kafka's
 session timeout in the last row. No event was lost, and {doubled} events took effect twice.
