@@ -126,7 +126,7 @@ def test_a_connection_that_is_lost_in_a_poll_is_not_waited_for_twice(
 
 def test_queues_are_opened_in_several_polls(clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
     class SlowConnection:
-        is_open = True
+        is_open, version = True, "4.2.5"
 
         def __init__(self, *_: object) -> None:
             clock.request(0.3)

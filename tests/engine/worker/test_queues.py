@@ -390,6 +390,21 @@ def test_a_poll_does_not_wait_for_a_message_that_is_slow_to_arrive(amqp_url: str
         reader.subscription.close()
 
 
+@pytest.mark.parametrize("kind", ["quorum"], indirect=True)
+def test_a_reader_with_few_channels_gives_no_message_back(amqp_url: str, desk: Desk, channel: Any, queue: str) -> None:
+    send(channel, queue, range(40))
+    with closing(open_broker(f"{amqp_url}?channel_max=8")) as narrow:
+        reader = Reader(narrow.grouped(desk.store), f"queue:{queue}")
+
+        def has_read_all() -> bool:
+            reader.subscription.ack([record.origin for record in reader.got])
+            return reader.poll() >= 40 or [call for call in reader.calls if isinstance(call, tuple)] != []
+
+        until(has_read_all)
+        assert [call for call in reader.calls if not isinstance(call, int)] == [[Partition(f"queue:{queue}", 0)]]
+        reader.subscription.close()
+
+
 @pytest.mark.parametrize("kind", ["classic"], indirect=True)
 def test_the_next_worker_is_told_that_it_gets_what_another_had(broker: Broker, channel: Any, queue: str) -> None:
     """The other one may have died of it: the marks that it left are read before the message runs."""

@@ -18,7 +18,7 @@ from typing import Any
 
 import pika
 from pika import data
-from pika.channel import Channel
+from pika.channel import MAX_CHANNELS, Channel
 from pika.exceptions import (
     AMQPError,
     ChannelClosedByBroker,
@@ -181,6 +181,11 @@ class RabbitConnection:
     @property
     def version(self) -> str:
         return str((self._pika.server_properties or {}).get("version", ""))
+
+    @property
+    def channel_max(self) -> int:
+        """The most channels that the connection can have, as agreed with the server."""
+        return int(self._pika.params.channel_max or MAX_CHANNELS)
 
     @property
     def frame_max(self) -> int:

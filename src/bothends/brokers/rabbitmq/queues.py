@@ -36,6 +36,8 @@ _LATE_S = 2.0
 """Seconds for which a message may wait here before the prefetch count is lowered."""
 _EMPTY_S = 0.2
 """Seconds between polls of an empty queue."""
+_RENEW_S = 2.0
+"""Seconds after which a reader that polls replaces its consumer without credit."""
 _POLLED_MAX = 32
 """The most messages that a worker holds from a queue that it polls. Each takes a channel."""
 _NO_CREDIT = {"x-credit": {"credit": LongLong(0), "drain": False}}
@@ -348,10 +350,13 @@ class _PollingQueueReader(_RabbitQueueReader):
         self._unanswered: set[Channel] = set()
         self._ready, self._next_at_s = 0, 0.0
         """How many messages the queue had at the last answer, and when to poll it again if it had none."""
+        self._renew_at_s = 0.0
         super().__init__(connection, partition, offsets, wake)
-        # This consumer keeps a queue with x-expires alive while the worker is paused or busy, and notices most deletions.
-        with self._storing_problem():
-            connection.ask(self._channel, "basic_consume", self._name, lambda *_: None, arguments=_NO_CREDIT)
+        try:
+            self._add_channel()
+        except PublishError:
+            self.close()
+            raise
 
     def consume(self, prefetch: int) -> None:
         """Requests the first message, and raises PublishError if the server refuses."""
@@ -366,14 +371,30 @@ class _PollingQueueReader(_RabbitQueueReader):
 
     def _request(self, wanted: int) -> None:
         """Does not wait for the answers, since a large message can take longer than a poll may."""
+        if time.monotonic() >= self._renew_at_s:
+            self._renew_consumer()
         if self._unanswered or time.monotonic() < self._next_at_s:
             return
         missing = min(wanted - len(self._arrived), max(1, self._ready))
-        while len(self._free) < missing and len(self._channels) < _POLLED_MAX and may_begin():
+        while len(self._free) < missing and self._may_add_channel() and may_begin():
             self._add_channel()
         for _ in range(min(missing, len(self._free))):
             self._unanswered.add(channel := self._free.pop())
             self._send(channel, channel.basic_get, self._name, self._got)
+
+    def _renew_consumer(self) -> None:
+        """Keeps a consumer without credit on the queue, so that ``x-expires`` does not delete it while the worker is paused or
+        busy. That consumer also notices most deletions. It is replaced regularly, since a recreated queue may lack it."""
+        before, self._consumer = self._consumer, f"bothends-{uuid.uuid4().hex}"
+        subscribe = partial(self._channel.basic_consume, consumer_tag=self._consumer, arguments=_NO_CREDIT)
+        self._send(self._channel, subscribe, self._name, lambda *_: None)
+        if before:
+            self._send(self._channel, self._channel.basic_cancel, before)
+        self._renew_at_s = time.monotonic() + _RENEW_S
+
+    def _may_add_channel(self) -> bool:
+        """Leaves half of the connection's channels for other queues. A new channel gets the lowest free number."""
+        return len(self._channels) < _POLLED_MAX and self._channels[-1].channel_number < self._connection.channel_max // 2
 
     def _add_channel(self) -> None:
         self._channels.append(channel := self._connection.channel(closed=self._ended))
