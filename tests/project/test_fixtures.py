@@ -1,5 +1,9 @@
 """The fixtures that other tests stand on, against the real servers."""
 
+import socket
+import struct
+from urllib.parse import urlsplit
+
 import psycopg
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -59,7 +63,17 @@ def test_the_broker_makes_topics_only_on_request(kafka_url, topic_prefix):
 
 
 def test_the_proxied_listener_sends_clients_to_the_proxys_port(kafka_proxied_url):
-    admin = AdminClient({"bootstrap.servers": kafka_proxied_url.removeprefix("kafka://"), "log_level": 0})
-    assert {(broker.host, broker.port) for broker in admin.list_topics(timeout=HANG_S).brokers.values()} == {
-        ("127.0.0.1", 19095)
-    }
+    """Sends the Metadata request itself. Kafka's client may have moved on to the advertised port, where nothing listens."""
+    address = urlsplit(kafka_proxied_url)
+    request = struct.pack(">hhihi?", 3, 4, 1, 0, 0, False)  # Metadata version 4, without a client id or topics
+
+    def brokers():
+        with socket.create_connection((address.hostname, address.port), HANG_S) as link, link.makefile("rb") as answer:
+            link.sendall(struct.pack(">i", len(request)) + request)
+            *_, count = struct.unpack(">iiii", answer.read(16))
+            if not count:  # the broker is still starting
+                return None
+            _, length = struct.unpack(">ih", answer.read(6))
+            return count, answer.read(length).decode(), int.from_bytes(answer.read(4))
+
+    assert until(brokers) == (1, "127.0.0.1", 19095)
