@@ -295,23 +295,6 @@ def test_a_queue_that_another_program_reads_exclusively_is_a_trouble(
     assert losses(desk) == []
 
 
-def test_a_queue_with_a_single_active_consumer_is_read_unless_a_setting_is_named(
-    desk: Desk, broker: Broker, channel: Any, topic_prefix: str, request: pytest.FixtureRequest
-) -> None:
-    queue = f"{topic_prefix}single"
-    channel.queue_declare(queue, durable=True, arguments={"x-queue-type": "quorum", "x-single-active-consumer": True})
-    request.addfinalizer(lambda: channel.queue_delete(queue))
-    desk.declare(lambda event, ctx: desk.note(ctx), topic=f"queue:{queue}", ordered=False)
-    send(channel, queue, [1])
-    with working(desk, broker) as worker:
-        outcome = until(lambda: desk.effects() or outages.lasting({worker.group}, 0.2))
-    if desk.effects():
-        assert outcome == ids([1])
-    else:
-        assert "`deprecated_features.permit.global_qos = false`" in str(outcome[1])
-        assert left_in(channel, queue) == 1
-
-
 # Members, without a worker
 
 
@@ -350,6 +333,24 @@ def test_a_reader_that_holds_messages_of_a_recreated_queue_gets_and_keeps_the_ne
         until(lambda count=count: reader.poll() == count)
     reader.subscription.stop_taking()
     reader.subscription.ack([record.origin for record in reader.got[:-1]])
+    reader.subscription.close()
+    until(lambda: left_in(channel, queue) == 1)
+
+
+def test_a_queue_with_a_single_active_consumer_is_read_also_after_it_is_recreated(
+    broker: Broker, channel: Any, topic_prefix: str, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> None:
+    monkeypatch.setattr("bothends.brokers.rabbitmq.queue_fallbacks._SILENT_S", 0.5)
+    queue = f"{topic_prefix}single"
+    request.addfinalizer(lambda: channel.queue_delete(queue))
+    reader = Reader(broker, f"queue:{queue}")
+    for count in (1, 2, 3, 4):  # RabbitMQ 3 resubscribes the reader only if the declaration wins a race
+        channel.queue_delete(queue)
+        channel.queue_declare(queue, durable=True, arguments={"x-queue-type": "quorum", "x-single-active-consumer": True})
+        send(channel, queue, [count])
+        reader.poll()
+        reader.subscription.ack([record.origin for record in reader.got[: count - 1]])
+        until(lambda count=count: reader.poll() == count)
     reader.subscription.close()
     until(lambda: left_in(channel, queue) == 1)
 
