@@ -301,12 +301,12 @@ def test_a_queue_that_another_program_reads_exclusively_is_a_trouble(
 class Reader:
     """One subscription. ``calls`` has what was assigned and revoked, and how many messages each poll brought."""
 
-    def __init__(self, broker: Broker, topic: str) -> None:
+    def __init__(self, broker: Broker, *topics: str) -> None:
         self.calls: list[object] = []
         self.got: list[Record] = []
         self.subscription = broker.subscribe(
             "g",
-            [topic],
+            topics,
             start=StartAt(),
             assigned=lambda given: self.calls.append(list(given)),
             revoked=lambda gone, lost: self.calls.append((list(gone), lost)),
@@ -391,18 +391,27 @@ def test_a_poll_does_not_wait_for_a_message_that_is_slow_to_arrive(amqp_url: str
         reader.subscription.close()
 
 
-@pytest.mark.parametrize("kind", ["quorum"], indirect=True)
-def test_a_reader_with_few_channels_gives_no_message_back(amqp_url: str, desk: Desk, channel: Any, queue: str) -> None:
-    send(channel, queue, range(40))
-    with closing(open_broker(f"{amqp_url}?channel_max=8")) as narrow:
-        reader = Reader(narrow.grouped(desk.store), f"queue:{queue}")
+@pytest.mark.parametrize("count", [1, 7])
+def test_a_reader_with_few_channels_gives_no_message_back(
+    amqp_url: str, desk: Desk, channel: Any, topic_prefix: str, count: int, request: pytest.FixtureRequest
+) -> None:
+    names = [f"{topic_prefix}mails{number}" for number in range(count)]
+    for name in names:
+        declare(channel, name, "quorum")
+        request.addfinalizer(lambda name=name: channel.queue_delete(name))
+        send(channel, name, range(40))
+    with closing(open_broker(f"{amqp_url}?channel_max=16")) as narrow:
+        reader = Reader(narrow.grouped(desk.store), *(f"queue:{name}" for name in names))
+
+        def revocations() -> list[object]:
+            return [call for call in reader.calls if isinstance(call, tuple)]
 
         def has_read_all() -> bool:
             reader.subscription.ack([record.origin for record in reader.got])
-            return reader.poll() >= 40 or [call for call in reader.calls if isinstance(call, tuple)] != []
+            return reader.poll() >= 40 * count
 
-        until(has_read_all)
-        assert [call for call in reader.calls if not isinstance(call, int)] == [[Partition(f"queue:{queue}", 0)]]
+        until(lambda: has_read_all() or revocations())
+        assert revocations() == []
         reader.subscription.close()
 
 

@@ -128,6 +128,8 @@ class RabbitConnection:
         logs.mute("pika", _THREAD)
         self.blocked_by = ""
         """Why the server accepts no messages from this connection now. Empty: it accepts them."""
+        self.channel_count = 0
+        """How many channels are open or closing."""
         self._lost: BaseException | None = None
         self._lock = threading.Lock()
         self._waiting: dict[Future[Any], Channel | None] = {}
@@ -250,6 +252,7 @@ class RabbitConnection:
         the loop's thread when the channel has ended, for any reason."""
 
         def opened(answer: Callable[[Any], None], channel: Channel) -> None:
+            self.channel_count += 1
             channel.add_on_close_callback(self._on_channel_closed)
             if closed is not None:
                 channel.add_on_close_callback(closed)
@@ -259,6 +262,7 @@ class RabbitConnection:
         return channel
 
     def _on_channel_closed(self, channel: Channel, error: BaseException) -> None:
+        self.channel_count -= 1
         with self._lock:
             asked = [future for future, request_channel in self._waiting.items() if request_channel is channel]
         for future in asked:

@@ -84,8 +84,8 @@ class PollingQueueReader(RabbitQueueReader):
         self._renew_at_s = time.monotonic() + _RENEW_S
 
     def _may_add_channel(self) -> bool:
-        """Leaves half of the connection's channels for other queues. A new channel gets the lowest free number."""
-        return len(self._channels) < _HELD_MAX and self._channels[-1].channel_number < self._connection.channel_max // 2
+        """Leaves half of the connection's channels for other queues, and so never runs out of channels itself."""
+        return len(self._channels) < _HELD_MAX and self._connection.channel_count < self._connection.channel_max // 2
 
     def _add_channel(self) -> None:
         self._channels.append(channel := self._connection.channel(closed=self._ended))
@@ -149,7 +149,7 @@ class SingleConsumerQueueReader(RabbitQueueReader):
             self.consume(_HELD_MAX)
         elif time.monotonic() >= self._heard_at_s + _SILENT_S:
             self._is_ending = True
-            self._connection.ask(self._channel, "basic_cancel", self._consumer)  # messages on their way are still handled
+            self._connection.ask(self._channel, "basic_cancel", self._consumer)
 
     def stop_taking(self) -> None:
         if self._arrived or self._unsettled or self._is_ending:
