@@ -80,7 +80,7 @@ def _figure(figure: dict[str, Any]) -> str:
 
 
 def _machine(found: Sequence[dict[str, Any]]) -> str:
-    """One line for date, machine and load. Benches of another day or machine are named as such."""
+    """Describes date, machine and load. If days or machines differ, lists the benches of each."""
 
     def where(result: dict[str, Any]) -> str:
         m = result["machine"]
@@ -90,13 +90,17 @@ def _machine(found: Sequence[dict[str, Any]]) -> str:
         )
 
     found = [result for result in found if result["bench"] not in COUNTED] or found
-    usual = statistics.mode(map(where, found))
+    runs: dict[str, list[str]] = {}
+    for result in found:
+        runs.setdefault(where(result), []).append(f"`{result['bench']}`")
+    when = next(iter(runs)) if len(runs) == 1 else "the days below"
     loads = [result["load"]["mean"] for result in found]
-    line = f"Measured on {usual}, at load averages of {min(loads)} to {max(loads)}, which include the benchmarks' own work."
+    line = f"Measured on {when}, at load averages of {min(loads)} to {max(loads)}, which include the benchmarks' own work."
     if all("busy_before_percent" in result["load"] for result in found):
         line += f" Before each one, the cores were at most {max(r['load']['busy_before_percent'] for r in found)} % busy."
-    if others := [f"`{result['bench']}`" for result in found if where(result) != usual]:
-        line += f" From another day or machine: {', '.join(others)}."
+    if len(runs) > 1:
+        line += " The machine's speed varies from day to day, so compare rates only within one table.\n"
+        line += "".join(f"\n- {run}: {', '.join(names)}" for run, names in sorted(runs.items(), reverse=True))
     return line
 
 

@@ -87,7 +87,8 @@ def test_machine_date_and_load_are_said_once() -> None:
 @pytest.mark.parametrize("other", [{"machine": MACHINE | {"cpu": "Other 4000"}}, {"measured_at": "2025-01-01T00:00:00Z"}])
 def test_a_result_of_another_run_is_named(other: dict[str, Any]) -> None:
     text = page.text([result("worker") | other, result("relay"), result("latency")], "results")
-    assert "From another day or machine: `worker`." in text
+    runs = [line.rpartition("): ")[2] for line in text.splitlines() if line.startswith("- 202")]
+    assert sorted(runs) == ["`relay`, `latency`", "`worker`"]
 
 
 def test_a_section_shows_figures_ratios_and_settings_and_no_row_that_was_not_measured() -> None:
