@@ -337,22 +337,58 @@ def test_a_reader_that_holds_messages_of_a_recreated_queue_gets_and_keeps_the_ne
     until(lambda: left_in(channel, queue) == 1)
 
 
+SINGLE = {"x-queue-type": "quorum", "x-single-active-consumer": True, "x-delivery-limit": 0}
+"""The arguments of a queue that serves one consumer at a time, and drops every message that is returned to it."""
+
+
+@pytest.fixture
+def single(channel: Any, topic_prefix: str) -> Iterator[str]:
+    channel.queue_declare(name := f"{topic_prefix}single", durable=True, arguments=SINGLE)
+    yield name
+    channel.queue_delete(name)
+
+
 def test_a_queue_with_a_single_active_consumer_is_read_also_after_it_is_recreated(
-    broker: Broker, channel: Any, topic_prefix: str, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+    broker: Broker, channel: Any, single: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("bothends.brokers.rabbitmq.queue_fallbacks._SILENT_S", 0.5)
-    queue = f"{topic_prefix}single"
-    request.addfinalizer(lambda: channel.queue_delete(queue))
-    reader = Reader(broker, f"queue:{queue}")
+    monkeypatch.setattr("bothends.brokers.rabbitmq.credit_reader._CHECK_S", 0.1)
+    reader = Reader(broker, f"queue:{single}")
     for count in (1, 2, 3, 4):  # RabbitMQ 3 resubscribes the reader only if the declaration wins a race
-        channel.queue_delete(queue)
-        channel.queue_declare(queue, durable=True, arguments={"x-queue-type": "quorum", "x-single-active-consumer": True})
-        send(channel, queue, [count])
-        reader.poll()
-        reader.subscription.ack([record.origin for record in reader.got[: count - 1]])
+        channel.queue_delete(single)
+        channel.queue_declare(single, durable=True, arguments=SINGLE)
+        send(channel, single, [count])
         until(lambda count=count: reader.poll() == count)
     reader.subscription.close()
-    until(lambda: left_in(channel, queue) == 1)
+
+
+def test_an_idle_reader_stays_the_active_consumer(
+    broker: Broker, channel: Any, single: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Subscribing again could return a message that arrives at that moment."""
+    monkeypatch.setattr("bothends.brokers.rabbitmq.credit_reader._CHECK_S", 0.0)
+    reader, standby = Reader(broker, f"queue:{single}"), list[object]()
+    send(channel, single, [1])
+    until(lambda: reader.poll() == 1)
+    reader.subscription.ack([reader.got[0].origin])
+    channel.basic_consume(single, lambda *message: standby.append(message))
+    assert [reader.poll() for _ in range(3)] == [1] * 3
+    send(channel, single, [2])
+    until(lambda: reader.poll() == 2 or standby)
+    assert standby == []
+    reader.subscription.close()
+
+
+def test_a_stopping_reader_that_holds_messages_leaves_the_rest_to_others(broker: Broker, channel: Any, single: str) -> None:
+    stopping, other = Reader(broker, f"queue:{single}"), Reader(broker, f"queue:{single}")
+    send(channel, single, [0])
+    until(lambda: stopping.poll() == 1)
+    stopping.subscription.stop_taking()
+    until(lambda: other.poll() == 0 and channel.queue_declare(single, passive=True).method.consumer_count == 2)
+    send(channel, single, range(1, 6))
+    until(lambda: other.poll() == 5)
+    assert stopping.poll() == 1
+    stopping.subscription.close()
+    other.subscription.close()
 
 
 def test_an_auto_delete_queue_with_a_long_name_is_read(broker: Broker, channel: Any, topic_prefix: str) -> None:

@@ -112,7 +112,7 @@ def unavailable(error: object) -> PublishError:
     if isinstance(error, NoFreeChannels):
         return PublishError(
             "RabbitMQ: this connection has no channel left, and needs one for each partition or queue that it reads, plus a "
-            "few more; raise the server's channel_max, or run more workers",
+            "few more; raise the server's channel_max, or run more workers to spread the partitions",
             blame=Blame.BROKER,
             reason="refused",
         )
@@ -129,7 +129,7 @@ class RabbitConnection:
         self.blocked_by = ""
         """Why the server accepts no messages from this connection now. Empty: it accepts them."""
         self.channel_count = 0
-        """How many channels are open or closing."""
+        """How many channels are opening, open or closing."""
         self._lost: BaseException | None = None
         self._lock = threading.Lock()
         self._waiting: dict[Future[Any], Channel | None] = {}
@@ -250,16 +250,16 @@ class RabbitConnection:
     def channel(self, closed: Callable[[Channel, Exception], None] | None = None) -> Channel:
         """Opens a channel. If the server closes it, its waiting requests raise ChannelClosedByBroker. ``closed`` is called in
         the loop's thread when the channel has ended, for any reason."""
-
-        def opened(answer: Callable[[Any], None], channel: Channel) -> None:
-            self.channel_count += 1
-            channel.add_on_close_callback(self._on_channel_closed)
-            if closed is not None:
-                channel.add_on_close_callback(closed)
-            answer(channel)
-
-        channel: Channel = self._request(lambda answer: self._pika.channel(on_open_callback=partial(opened, answer)))
+        channel: Channel = self._request(lambda answer: self.open_channel(answer, closed))
         return channel
+
+    def open_channel(self, opened: Callable[[Channel], None], closed: Callable[[Channel, Exception], None] | None) -> None:
+        """Like ``channel``, but does not wait, and raises pika's errors. Call it in the loop's thread."""
+        channel = self._pika.channel(on_open_callback=opened)
+        self.channel_count += 1
+        channel.add_on_close_callback(self._on_channel_closed)
+        if closed is not None:
+            channel.add_on_close_callback(closed)
 
     def _on_channel_closed(self, channel: Channel, error: BaseException) -> None:
         self.channel_count -= 1

@@ -18,7 +18,7 @@ from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resourc
 from bothends.brokers.queue.contract import ConsumerQueueId, Reader
 from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.brokers.rabbitmq.connection import RabbitClusterConnector, RabbitConnection
-from bothends.brokers.rabbitmq.queue_fallbacks import NO_CREDIT, PollingQueueReader, SingleConsumerQueueReader
+from bothends.brokers.rabbitmq.credit_reader import NO_CREDIT, CreditQueueReader
 from bothends.brokers.rabbitmq.queue_reader import NOT_FOUND, RabbitQueueReader, queue_name, queue_refusal
 from bothends.errors import ConfigError, PublishError
 
@@ -128,22 +128,13 @@ class _RabbitQueueReaderFactory:
                 "queue to the exchange that fills the stream and read that, or read the exchange as a topic"
             )
         before = self._last[topic].problem if topic in self._last else None
-        reader_class = self._reader_class(connection, topic)
+        is_exposed = connection.version.startswith("3.13.") and _is_quorum_queue(connection, queue_name(topic))
+        reader_class = CreditQueueReader if is_exposed and self._ignores_global_limit(topic) else RabbitQueueReader
         reader = self._last[topic] = reader_class(connection, partition, self._offsets[topic], wake)
         # Access was denied last time, so test it now. Otherwise the new assignment would count as the end of the outage.
-        if before is not None and before.reason == "denied" and reader_class is RabbitQueueReader:
+        if before is not None and before.reason == "denied":
             reader.consume(1)
         return reader
-
-    def _reader_class(self, connection: RabbitConnection, topic: str) -> type[RabbitQueueReader]:
-        is_exposed = connection.version.startswith("3.13.") and _is_quorum_queue(connection, queue_name(topic))
-        if not (is_exposed and self._ignores_global_limit(topic)):
-            return RabbitQueueReader
-        match self._last.get(topic):
-            case SingleConsumerQueueReader() | PollingQueueReader(has_single_active_consumer=True):
-                return SingleConsumerQueueReader
-            case _:
-                return PollingQueueReader
 
     def _ignores_global_limit(self, topic: str) -> bool:
         """Returns whether the server lets a quorum queue have a consumer on a channel with a global prefetch limit. The test
