@@ -21,6 +21,7 @@ from bothends import ConfigError, ForeignJson, Retry, Service
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Partition, StartAt
 from bothends.brokers.queue.subscription import QueueSubscription
+from bothends.brokers.rabbitmq import queues
 from bothends.engine.worker import Worker
 from bothends.engine.worker.events import BatchHandled
 from bothends.features import wiring
@@ -389,6 +390,25 @@ def test_a_stopping_reader_that_holds_messages_leaves_the_rest_to_others(broker:
     assert stopping.poll() == 1
     stopping.subscription.close()
     other.subscription.close()
+
+
+@pytest.mark.parametrize("kind", ["stream"], indirect=True)
+def test_a_queue_that_is_missing_during_the_test_of_its_type_is_tested_again(
+    broker: Broker, channel: Any, queue: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def while_recreated(*arguments: Any) -> str:
+        once.undo()
+        channel.queue_delete(queue)
+        try:
+            return queues._try_consuming(*arguments)
+        finally:
+            declare(channel, queue, "stream")
+
+    reader = Reader(broker, f"queue:{queue}")
+    with monkeypatch.context() as once, closing(reader.subscription):
+        once.setattr(queues, "_try_consuming", while_recreated)
+        with pytest.raises(ConfigError, match="is a stream"):
+            until(lambda: reader.poll() or reader.calls)
 
 
 def test_an_auto_delete_queue_with_a_long_name_is_read(broker: Broker, channel: Any, topic_prefix: str) -> None:

@@ -22,6 +22,8 @@ from bothends.brokers.rabbitmq.credit_reader import NO_CREDIT, CreditQueueReader
 from bothends.brokers.rabbitmq.queue_reader import NOT_FOUND, RabbitQueueReader, queue_name, queue_refusal
 from bothends.errors import ConfigError, PublishError
 
+_PRECONDITION_FAILED = 406
+
 
 class ExternalRabbitQueues:
     """Inspects and subscribes to RabbitMQ queues that other programs fill (``queue:NAME``). Implements ``contract.Queues``.
@@ -60,30 +62,33 @@ class ExternalRabbitQueues:
         )
 
 
-def _try_consuming(connection: RabbitConnection, queue: str, prefetch: int, arguments: dict[str, Any]) -> str:
-    """Returns why the server refuses this consumer, or an empty string. AMQP does not show a queue's type, but refusals do."""
+def _try_consuming(connection: RabbitConnection, topic: str, prefetch: int, arguments: dict[str, Any]) -> str:
+    """Returns why the queue does not accept this consumer, or an empty string. AMQP does not show a queue's type, but these
+    refusals do. Raises PublishError for a refusal that says nothing about the type, as when the queue is being recreated."""
     channel = connection.channel()
     try:
         connection.ask(channel, "basic_qos", prefetch_count=prefetch)
-        connection.ask(channel, "basic_consume", queue, lambda *_: None, arguments=arguments)
+        connection.ask(channel, "basic_consume", queue_name(topic), lambda *_: None, arguments=arguments)
     except ChannelClosedByBroker as error:
+        if error.reply_code != _PRECONDITION_FAILED:
+            raise queue_refusal(topic, error) from error
         return str(error.reply_text)
     finally:
         connection.close_channel(channel)
     return ""
 
 
-def _is_stream(connection: RabbitConnection, queue: str) -> bool:
+def _is_stream(connection: RabbitConnection, topic: str) -> bool:
     """Only a stream accepts an offset, and only a stream requires a prefetch limit. The first test keeps the second from
     taking an ordinary queue's messages."""
-    accepts_offset = not _try_consuming(connection, queue, 1, {"x-stream-offset": "next"})
-    return accepts_offset and "prefetch count is not set" in _try_consuming(connection, queue, 0, {})
+    accepts_offset = not _try_consuming(connection, topic, 1, {"x-stream-offset": "next"})
+    return accepts_offset and "prefetch count is not set" in _try_consuming(connection, topic, 0, {})
 
 
-def _is_quorum_queue(connection: RabbitConnection, queue: str) -> bool:
+def _is_quorum_queue(connection: RabbitConnection, topic: str) -> bool:
     """On RabbitMQ 3, a quorum queue refuses the first of these arguments, and a classic queue the second. The refusal also
     names the type, but that part is cut off if the queue has a long name."""
-    refusal = _try_consuming(connection, queue, 1, {"x-cancel-on-ha-failover": True, "x-stream-offset": "next"})
+    refusal = _try_consuming(connection, topic, 1, {"x-cancel-on-ha-failover": True, "x-stream-offset": "next"})
     return refusal.startswith("PRECONDITION_FAILED - invalid arg 'x-cancel-on-ha-failover'")
 
 
@@ -122,13 +127,13 @@ class _RabbitQueueReaderFactory:
 
     def reader(self, place: ConsumerQueueId, partition: Partition, wake: Callable[[], None]) -> Reader:
         topic, connection = place.topic, self._connected()
-        if _is_stream(connection, queue_name(topic)):
+        if _is_stream(connection, topic):
             raise ConfigError(
                 f"{topic!r} is a stream, and a worker would miss the messages that arrive while it is down: bind a quorum "
                 "queue to the exchange that fills the stream and read that, or read the exchange as a topic"
             )
         before = self._last[topic].problem if topic in self._last else None
-        is_exposed = connection.version.startswith("3.13.") and _is_quorum_queue(connection, queue_name(topic))
+        is_exposed = connection.version.startswith("3.13.") and _is_quorum_queue(connection, topic)
         reader_class = CreditQueueReader if is_exposed and self._ignores_global_limit(topic) else RabbitQueueReader
         reader = self._last[topic] = reader_class(connection, partition, self._offsets[topic], wake)
         # Access was denied last time, so test it now. Otherwise the new assignment would count as the end of the outage.
