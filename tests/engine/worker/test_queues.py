@@ -362,6 +362,21 @@ def test_a_queue_with_a_single_active_consumer_is_read_also_after_it_is_recreate
     reader.subscription.close()
 
 
+def test_an_idle_reader_subscribes_to_a_queue_that_is_recreated_repeatedly(
+    broker: Broker, channel: Any, single: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """RabbitMQ 3 may resubscribe the reader after one recreation, and then forget it after the next."""
+    monkeypatch.setattr("bothends.brokers.rabbitmq.credit_reader._CHECK_S", 0.1)
+    reader = Reader(broker, f"queue:{single}")
+    for _ in range(5):
+        channel.queue_delete(single)
+        channel.queue_declare(single, durable=True, arguments=SINGLE)
+        until(lambda: reader.poll() == 0 and channel.queue_declare(single, passive=True).method.consumer_count == 1)
+    send(channel, single, [1])
+    until(lambda: reader.poll() == 1)
+    reader.subscription.close()
+
+
 def test_an_idle_reader_stays_the_active_consumer(
     broker: Broker, channel: Any, single: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -390,6 +405,41 @@ def test_a_stopping_reader_that_holds_messages_leaves_the_rest_to_others(broker:
     assert stopping.poll() == 1
     stopping.subscription.close()
     other.subscription.close()
+
+
+@pytest.mark.parametrize("kind", ["quorum"], indirect=True)
+def test_no_acknowledgement_of_a_backlog_is_lost(broker: Broker, channel: Any, queue: str) -> None:
+    """The server holds back a burst of acknowledgements, and discards them if their channel closes."""
+    send(channel, queue, range(1000))
+    reader = Reader(broker, f"queue:{queue}")
+
+    def has_read_all() -> bool:
+        earlier = [record.origin for record in reader.got]
+        reader.poll()
+        reader.subscription.ack(earlier)
+        return len(reader.got) >= 1000
+
+    until(has_read_all)
+    assert len({record.value for record in reader.got}) == len(reader.got)
+    reader.subscription.close()
+
+
+@pytest.mark.parametrize("kind", ["quorum"], indirect=True)
+def test_a_reader_that_holds_many_batches_needs_one_channel(
+    broker: Broker, channel: Any, queue: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The server closes the connection of a user who exceeds a limit on channels, and does not announce that limit."""
+    send(channel, queue, range(20))
+    reader = Reader(broker, f"queue:{queue}")
+    until(lambda: reader.subscription.poll(1, 0.1))
+    opened, open_channel = [], pika.SelectConnection.channel
+    monkeypatch.setattr(
+        pika.SelectConnection, "channel", lambda *given, **named: opened.append(1) or open_channel(*given, **named)
+    )
+    for _ in range(19):
+        until(lambda: reader.subscription.poll(1, 0.1))
+    assert opened == []
+    reader.subscription.close()
 
 
 @pytest.mark.parametrize("kind", ["stream"], indirect=True)

@@ -18,7 +18,7 @@ from typing import Any
 
 import pika
 from pika import data
-from pika.channel import MAX_CHANNELS, Channel
+from pika.channel import Channel
 from pika.exceptions import (
     AMQPError,
     ChannelClosedByBroker,
@@ -128,8 +128,6 @@ class RabbitConnection:
         logs.mute("pika", _THREAD)
         self.blocked_by = ""
         """Why the server accepts no messages from this connection now. Empty: it accepts them."""
-        self.channel_count = 0
-        """How many channels are opening, open or closing."""
         self._lost: BaseException | None = None
         self._lock = threading.Lock()
         self._waiting: dict[Future[Any], Channel | None] = {}
@@ -183,11 +181,6 @@ class RabbitConnection:
     @property
     def version(self) -> str:
         return str((self._pika.server_properties or {}).get("version", ""))
-
-    @property
-    def channel_max(self) -> int:
-        """The most channels that the connection can have, as agreed with the server."""
-        return int(self._pika.params.channel_max or MAX_CHANNELS)
 
     @property
     def frame_max(self) -> int:
@@ -250,19 +243,17 @@ class RabbitConnection:
     def channel(self, closed: Callable[[Channel, Exception], None] | None = None) -> Channel:
         """Opens a channel. If the server closes it, its waiting requests raise ChannelClosedByBroker. ``closed`` is called in
         the loop's thread when the channel has ended, for any reason."""
-        channel: Channel = self._request(lambda answer: self.open_channel(answer, closed))
+
+        def opened(answer: Callable[[Any], None], channel: Channel) -> None:
+            channel.add_on_close_callback(self._on_channel_closed)
+            if closed is not None:
+                channel.add_on_close_callback(closed)
+            answer(channel)
+
+        channel: Channel = self._request(lambda answer: self._pika.channel(on_open_callback=partial(opened, answer)))
         return channel
 
-    def open_channel(self, opened: Callable[[Channel], None], closed: Callable[[Channel, Exception], None] | None) -> None:
-        """Like ``channel``, but does not wait, and raises pika's errors. Call it in the loop's thread."""
-        channel = self._pika.channel(on_open_callback=opened)
-        self.channel_count += 1
-        channel.add_on_close_callback(self._on_channel_closed)
-        if closed is not None:
-            channel.add_on_close_callback(closed)
-
     def _on_channel_closed(self, channel: Channel, error: BaseException) -> None:
-        self.channel_count -= 1
         with self._lock:
             asked = [future for future, request_channel in self._waiting.items() if request_channel is channel]
         for future in asked:

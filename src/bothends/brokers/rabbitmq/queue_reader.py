@@ -60,13 +60,13 @@ class RabbitQueueReader(RabbitChannelReceiver):
         self._name, self._stopping = queue_name(partition.topic), False
         self._consumer, self._prefetch = "", 0
         """The tag and the prefetch count of the current consumer."""
-        self._unsettled: dict[int, tuple[Channel, Any]] = {}
-        """The channel and the method frame of each message that was handed out, by its offset."""
-        self._arrived: deque[tuple[Any, Any, bytes, float, Channel]] = deque()
+        self._unsettled: dict[int, Any] = {}
+        """The method frame of each message that was handed out, by its offset."""
+        self._arrived: deque[tuple[Any, Any, bytes, float]] = deque()
         super().__init__(connection, wake, PREFETCH)
 
-    def _arrive(self, channel: Channel, method: Any, properties: Any, body: bytes) -> None:
-        self._arrived.append((method, properties, body, time.monotonic(), channel))
+    def _arrive(self, _: Channel, method: Any, properties: Any, body: bytes) -> None:
+        self._arrived.append((method, properties, body, time.monotonic()))
         self._wake()
 
     def consume(self, prefetch: int) -> None:
@@ -139,9 +139,9 @@ class RabbitQueueReader(RabbitChannelReceiver):
                 raise QueueLost(str(error), deleted=self._was_deleted()) from error
         taken: list[QueueDelivery] = []
         while self._arrived and len(taken) < most:
-            method, properties, body, _, channel = self._arrived.popleft()
+            method, properties, body, _ = self._arrived.popleft()
             offset = next(self._offsets)
-            self._unsettled[offset] = channel, method
+            self._unsettled[offset] = method
             record = record_of(self._partition, offset, properties, method.routing_key, body, self._log)
             taken.append(QueueDelivery(record, method.delivery_tag, method.redelivered))
         return taken
@@ -157,7 +157,7 @@ class RabbitQueueReader(RabbitChannelReceiver):
             return 1 if is_late and self._prefetch > 1 else 0
         if self._prefetch == PREFETCH:
             return 0
-        held = sum(method.consumer_tag == self._consumer for _, method in self._unsettled.values())
+        held = sum(method.consumer_tag == self._consumer for method in self._unsettled.values())
         return min(PREFETCH, wanted) if held >= self._prefetch else 0
 
     def stop_taking(self) -> None:
@@ -168,7 +168,7 @@ class RabbitQueueReader(RabbitChannelReceiver):
             self._connection.soon(lambda: self._channel.basic_cancel(self._consumer) if self._channel.is_open else None)
 
     def settle(self, offsets: Sequence[int]) -> None:
-        if tags := [self._unsettled.pop(offset)[1].delivery_tag for offset in offsets if offset in self._unsettled]:
+        if tags := [self._unsettled.pop(offset).delivery_tag for offset in offsets if offset in self._unsettled]:
             self._acknowledge(tags)
 
     def close(self, timeout_s: float = 0.0) -> None:
