@@ -377,6 +377,30 @@ def test_an_idle_reader_subscribes_to_a_queue_that_is_recreated_repeatedly(
     reader.subscription.close()
 
 
+@pytest.mark.parametrize("event", ["prefetch", "stop"])
+def test_a_classic_queue_goes_on_delivering_when_its_active_consumer_changes(
+    broker: Broker, channel: Any, topic_prefix: str, event: str, request: pytest.FixtureRequest
+) -> None:
+    """After any other number of messages than a multiple of 50, closing the channel would also restart the deliveries."""
+    queue = f"{topic_prefix}single"
+    channel.queue_declare(queue, durable=True, arguments={"x-queue-type": "classic", "x-single-active-consumer": True})
+    request.addfinalizer(lambda: channel.queue_delete(queue))
+    send(channel, queue, range(54))
+    until(lambda: channel.queue_declare(queue, passive=True).method.message_count == 54)
+    first = reader = Reader(broker, f"queue:{queue}")
+    held: list[Record] = []
+    until(lambda: held.extend(first.subscription.poll(50 - len(held), 0.1)) or len(held) == 50)
+    if event == "stop":
+        reader = Reader(broker, f"queue:{queue}")
+        until(lambda: reader.poll() == 0 and reader.calls)
+        first.subscription.stop_taking()
+        until(lambda: channel.queue_declare(queue, passive=True).method.consumer_count == 1)
+        first.subscription.ack([record.origin for record in held])
+        first.subscription.close()
+    until(lambda: reader.poll() == 4)
+    reader.subscription.close()
+
+
 def test_an_idle_reader_stays_the_active_consumer(
     broker: Broker, channel: Any, single: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

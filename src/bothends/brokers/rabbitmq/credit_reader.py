@@ -21,17 +21,14 @@ from typing import Any, Self
 
 from pika import amqp_object, frame, spec
 from pika.channel import Channel
-from pika.data import LongLong
 from pika.exceptions import ChannelClosedByBroker
 
 from bothends.brokers.contract import Partition
 from bothends.brokers.rabbitmq.connection import RabbitConnection
-from bothends.brokers.rabbitmq.queue_reader import PREFETCH, RabbitQueueReader, queue_refusal
+from bothends.brokers.rabbitmq.queue_reader import NO_CREDIT, PREFETCH, RabbitQueueReader, queue_refusal
 
 _CHECK_S = 2.0
 """Seconds between checks whether a consumer that expects messages has become stale."""
-NO_CREDIT = {"x-credit": {"credit": LongLong(0), "drain": False}}
-"""The arguments of a consumer that receives no messages until it grants credit."""
 
 
 class _Credit(amqp_object.Method):

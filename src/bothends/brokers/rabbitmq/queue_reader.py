@@ -6,10 +6,11 @@ import time
 import uuid
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from pika.channel import Channel
+from pika.data import LongLong
 from pika.exceptions import ChannelClosedByBroker
 
 from bothends.base.events import queue_of
@@ -27,6 +28,8 @@ _LATE_S = 2.0
 """Seconds for which a message may wait here before the prefetch count is lowered."""
 _PREFETCH_MAX = 65_535
 _DENIED, NOT_FOUND = 403, 404
+NO_CREDIT = {"x-credit": {"credit": LongLong(0), "drain": False}}
+"""The arguments of a consumer on RabbitMQ 3 that receives no messages until it grants credit."""
 
 
 def queue_name(topic: str) -> str:
@@ -173,4 +176,29 @@ class RabbitQueueReader(RabbitChannelReceiver):
 
     def close(self, timeout_s: float = 0.0) -> None:
         """Closes the channel after the pending acknowledgements. The server returns all other messages to the queue."""
+        super().close()
+
+
+class Version3ClassicQueueReader(RabbitQueueReader):
+    """Reads a classic queue on RabbitMQ 3. When its single active consumer is cancelled, such a queue activates the next one,
+    but delivers the waiting messages only after a further subscription. So this reader makes one after each cancellation."""
+
+    def consume(self, prefetch: int) -> None:
+        replaces = bool(self._consumer)
+        super().consume(prefetch)
+        if replaces:
+            with self._storing_problem():
+                self._resume_deliveries()
+
+    def _resume_deliveries(self) -> None:
+        answer = self._connection.ask(self._channel, "basic_consume", self._name, self._arrive, arguments=NO_CREDIT)
+        self._connection.ask(self._channel, "basic_cancel", answer.method.consumer_tag)
+
+    def close(self, timeout_s: float = 0.0) -> None:
+        if self.is_open and self._consumer:
+            # This fails if the queue was deleted with its last consumer, or if the server is unreachable. Neither is a reason
+            # to keep the channel open.
+            with suppress(ChannelClosedByBroker, PublishError):
+                self._connection.ask(self._channel, "basic_cancel", self._consumer)
+                self._resume_deliveries()
         super().close()

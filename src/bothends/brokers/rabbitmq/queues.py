@@ -18,8 +18,15 @@ from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resourc
 from bothends.brokers.queue.contract import ConsumerQueueId, Reader
 from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.brokers.rabbitmq.connection import RabbitClusterConnector, RabbitConnection
-from bothends.brokers.rabbitmq.credit_reader import NO_CREDIT, CreditQueueReader
-from bothends.brokers.rabbitmq.queue_reader import NOT_FOUND, RabbitQueueReader, queue_name, queue_refusal
+from bothends.brokers.rabbitmq.credit_reader import CreditQueueReader
+from bothends.brokers.rabbitmq.queue_reader import (
+    NO_CREDIT,
+    NOT_FOUND,
+    RabbitQueueReader,
+    Version3ClassicQueueReader,
+    queue_name,
+    queue_refusal,
+)
 from bothends.errors import ConfigError, PublishError
 
 _PRECONDITION_FAILED = 406
@@ -133,13 +140,19 @@ class _RabbitQueueReaderFactory:
                 "queue to the exchange that fills the stream and read that, or read the exchange as a topic"
             )
         before = self._last[topic].problem if topic in self._last else None
-        is_exposed = connection.version.startswith("3.13.") and _is_quorum_queue(connection, topic)
-        reader_class = CreditQueueReader if is_exposed and self._ignores_global_limit(topic) else RabbitQueueReader
+        reader_class = self._reader_class(connection, topic)
         reader = self._last[topic] = reader_class(connection, partition, self._offsets[topic], wake)
         # Access was denied last time, so test it now. Otherwise the new assignment would count as the end of the outage.
         if before is not None and before.reason == "denied":
             reader.consume(1)
         return reader
+
+    def _reader_class(self, connection: RabbitConnection, topic: str) -> type[RabbitQueueReader]:
+        if connection.version.startswith("3.") and not _is_quorum_queue(connection, topic):
+            return Version3ClassicQueueReader
+        if connection.version.startswith("3.13.") and self._ignores_global_limit(topic):
+            return CreditQueueReader
+        return RabbitQueueReader
 
     def _ignores_global_limit(self, topic: str) -> bool:
         """Returns whether the server lets a quorum queue have a consumer on a channel with a global prefetch limit. The test
