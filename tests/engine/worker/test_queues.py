@@ -22,6 +22,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Partition, StartAt
 from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.brokers.rabbitmq import queues
+from bothends.brokers.rabbitmq.connection import RabbitConnection
 from bothends.engine.worker import Worker
 from bothends.engine.worker.events import BatchHandled
 from bothends.features import wiring
@@ -360,6 +361,30 @@ def test_a_queue_with_a_single_active_consumer_is_read_also_after_it_is_recreate
         send(channel, single, [count])
         until(lambda count=count: reader.poll() == count)
     reader.subscription.close()
+
+
+def test_a_recreation_while_the_prefetch_count_changes_loses_nothing_in_silence(
+    broker: Broker, channel: Any, single: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A reader that notices the deletion may return the new message, which this queue then drops."""
+    due, wait = list[int](), RabbitConnection._await
+
+    def recreate_if_due() -> None:
+        if due:
+            channel.queue_delete(single)
+            channel.queue_declare(single, durable=True, arguments=SINGLE)
+            send(channel, single, [due.pop()])
+
+    monkeypatch.setattr(RabbitConnection, "_await", lambda *given: (wait(*given), recreate_if_due())[0])
+    for _ in range(3):  # RabbitMQ 3 resubscribes the reader only if the declaration wins a race
+        due.append(0)
+        recreate_if_due()
+        with closing(Reader(broker, f"queue:{single}").subscription) as reading:
+            until(lambda: reading.poll(1, 0.1))
+            due.append(1)
+            found = reading.poll(1, 0.1)
+            recreate_if_due()  # if the reader did not wait for the server
+            assert found or until(lambda: reading.poll(1, 0.1) or reading.topic_ids())
 
 
 def test_an_idle_reader_subscribes_to_a_queue_that_is_recreated_repeatedly(

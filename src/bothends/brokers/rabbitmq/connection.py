@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any
 
 import pika
-from pika import data
+from pika import amqp_object, data
 from pika.channel import Channel
 from pika.exceptions import (
     AMQPError,
@@ -27,6 +27,7 @@ from pika.exceptions import (
     ProbableAccessDeniedError,
     ProbableAuthenticationError,
 )
+from pika.frame import Method
 from pika.spec import BasicProperties
 
 from bothends.brokers.time_limit import may_begin, time_left
@@ -193,12 +194,16 @@ class RabbitConnection:
             raise ChannelWrongStateError("the channel is closed")
         self._pika.write(frames)
 
+    def write_methods(self, channel: Channel, *methods: amqp_object.Method) -> None:
+        """Sends several methods without waiting for the answers between them, as pika would. Call it in the loop's thread."""
+        self.write(channel, b"".join(Method(channel.channel_number, method).marshal() for method in methods))
+
     # Requests
 
     def add_shortcut(self, channel: Channel, take: Shortcut) -> None:
         self.run(lambda: self._pika.add_shortcut(channel, take))
 
-    def _request(self, send: Callable[[Callable[[Any], None]], object], channel: Channel | None = None) -> Any:
+    def request(self, send: Callable[[Callable[[Any], None]], object], channel: Channel | None = None) -> Any:
         """Calls ``send`` in the loop's thread with a function that takes the server's answer. Returns that answer."""
         future: Future[Any] = Future()
         with self._lock:
@@ -233,12 +238,12 @@ class RabbitConnection:
 
     def run[T](self, work: Callable[[], T]) -> T:
         """Runs ``work`` in the loop's thread and returns what it returns."""
-        result: T = self._request(lambda answer: answer(work()))
+        result: T = self.request(lambda answer: answer(work()))
         return result
 
     def ask(self, channel: Channel, method: str, *arguments: Any, **options: Any) -> Any:
         """Calls a method of the channel and returns the server's answer. Raises ChannelClosedByBroker if the server refuses."""
-        return self._request(lambda answer: getattr(channel, method)(*arguments, callback=answer, **options), channel)
+        return self.request(lambda answer: getattr(channel, method)(*arguments, callback=answer, **options), channel)
 
     def channel(self, closed: Callable[[Channel, Exception], None] | None = None) -> Channel:
         """Opens a channel. If the server closes it, its waiting requests raise ChannelClosedByBroker. ``closed`` is called in
@@ -250,7 +255,7 @@ class RabbitConnection:
                 channel.add_on_close_callback(closed)
             answer(channel)
 
-        channel: Channel = self._request(lambda answer: self._pika.channel(on_open_callback=partial(opened, answer)))
+        channel: Channel = self.request(lambda answer: self._pika.channel(on_open_callback=partial(opened, answer)))
         return channel
 
     def _on_channel_closed(self, channel: Channel, error: BaseException) -> None:

@@ -1,6 +1,6 @@
 """Reads quorum queues on RabbitMQ 3.13 with ``deprecated_features.permit.global_qos = false``.
 
-That server may resubscribe a consumer to a recreated queue without notice, and the ordinary reader cannot prevent it. Such a
+That server may resubscribe a consumer to a recreated queue without notice, and no prefetch limit can prevent it. Such a
 stale consumer never receives the messages that the server assigns to it. Moreover, once its channel has made a request to the
 new queue, acknowledgements for the old queue can remove those messages.
 
@@ -19,13 +19,15 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Self
 
-from pika import amqp_object, frame, spec
+from pika import amqp_object, spec
 from pika.channel import Channel
 from pika.exceptions import ChannelClosedByBroker
 
 from bothends.brokers.contract import Partition
 from bothends.brokers.rabbitmq.connection import RabbitConnection
-from bothends.brokers.rabbitmq.queue_reader import NO_CREDIT, PREFETCH, RabbitQueueReader, queue_refusal
+from bothends.brokers.rabbitmq.queue_reader import PREFETCH, RabbitQueueReader, queue_refusal
+from bothends.brokers.rabbitmq.version3_readers import NO_CREDIT, register_consumer
+from bothends.errors import Blame, PublishError
 
 _CHECK_S = 2.0
 """Seconds between checks whether a consumer that expects messages has become stale."""
@@ -93,15 +95,11 @@ class CreditQueueReader(RabbitQueueReader):
         self._is_granting, self._check_at_s = True, time.monotonic() + _CHECK_S
         self._soon(partial(self._subscribe, prefetch))
 
-    def _subscribe(self, credit: int) -> None:
-        """Subscribes with ``nowait``, which pika does not offer. Otherwise a server that retries the request on a recreated
-        queue answers twice, and then drops the connection."""
-        if not self.is_open:
-            return
-        self._replaced, self._consumer, self._credit = self._consumer, f"bothends-{uuid.uuid4().hex}", credit
-        self._channel._consumers[self._consumer] = self._arrive
-        subscription = spec.Basic.Consume(queue=self._name, consumer_tag=self._consumer, nowait=True, arguments=NO_CREDIT)
-        self._send(subscription, _Credit(self._consumer, credit))
+    def _subscribe(self, prefetch: int) -> None:
+        if self.is_open:
+            self._replaced, self._consumer, self._credit = self._consumer, f"bothends-{uuid.uuid4().hex}", prefetch
+            subscription = register_consumer(self._channel, self._name, self._consumer, self._arrive, NO_CREDIT)
+            self._connection.write_methods(self._channel, subscription, _Credit(self._consumer, prefetch))
 
     def _arrive(self, channel: Channel, method: Any, properties: Any, body: bytes) -> None:
         self._arrived.append((method, properties, body, time.monotonic()))
@@ -118,18 +116,24 @@ class CreditQueueReader(RabbitQueueReader):
         if self._is_granting or self._is_revoking:
             self._answer_due_s = min(self._answer_due_s, time.monotonic() + self._connection.answer_s)
             if time.monotonic() > self._answer_due_s:
+                self.problem = PublishError(
+                    f"{self._partition.topic!r}: RabbitMQ has not answered a request for messages, probably because the queue "
+                    "was recreated; the worker subscribes again, and the server counts a delivery for its unfinished messages",
+                    blame=Blame.TOPIC,
+                    reason="unavailable",
+                )
                 self._ended()
         elif self._credit and self.is_open and (answer.method.message_count or not answer.method.consumer_count):
             self._revoke()
 
     def _revoke(self) -> None:
         self._is_revoking = True
-        self._send(_Credit(self._consumer, 0))
+        self._connection.write_methods(self._channel, _Credit(self._consumer, 0))
 
     def _answered(self, _: Any) -> None:
         if not self.is_open:
             return
-        # Granting credit puts a consumer first in line, so this worker remains a queue's single active consumer.
+        # Granting credit puts a consumer first in line, so this worker usually remains a queue's single active consumer.
         if self._replaced:
             self._channel.basic_cancel(self._replaced)
         if self._is_revoking:
@@ -167,10 +171,6 @@ class CreditQueueReader(RabbitQueueReader):
 
     def _soon(self, work: Callable[[], object]) -> None:
         self._connection.soon(lambda: work() if self._channel.is_open else None)
-
-    def _send(self, *methods: amqp_object.Method) -> None:
-        frames = (frame.Method(self._channel.channel_number, method).marshal() for method in methods)
-        self._connection.write(self._channel, b"".join(frames))
 
     def _ended(self, _: Any = None, why: Exception | None = None) -> None:
         if isinstance(why, ChannelClosedByBroker):

@@ -6,11 +6,10 @@ import time
 import uuid
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Any
 
 from pika.channel import Channel
-from pika.data import LongLong
 from pika.exceptions import ChannelClosedByBroker
 
 from bothends.base.events import queue_of
@@ -26,10 +25,7 @@ PREFETCH = 100
 """The largest prefetch count of a worker. Other workers can take the rest."""
 _LATE_S = 2.0
 """Seconds for which a message may wait here before the prefetch count is lowered."""
-_PREFETCH_MAX = 65_535
 _DENIED, NOT_FOUND = 403, 404
-NO_CREDIT = {"x-credit": {"credit": LongLong(0), "drain": False}}
-"""The arguments of a consumer on RabbitMQ 3 that receives no messages until it grants credit."""
 
 
 def queue_name(topic: str) -> str:
@@ -80,11 +76,13 @@ class RabbitQueueReader(RabbitChannelReceiver):
         """
         before, self._consumer, self._prefetch = self._consumer, f"bothends-{uuid.uuid4().hex}", prefetch
         with self._storing_problem():
-            self._connection.ask(self._channel, "basic_qos", prefetch_count=prefetch)
-            self._connection.ask(self._channel, "basic_consume", self._name, self._arrive, consumer_tag=self._consumer)
-            self._prevent_silent_resubscription()
+            self._subscribe(prefetch)
             if before:
                 self._connection.ask(self._channel, "basic_cancel", before)
+
+    def _subscribe(self, prefetch: int) -> None:
+        self._connection.ask(self._channel, "basic_qos", prefetch_count=prefetch)
+        self._connection.ask(self._channel, "basic_consume", self._name, self._arrive, consumer_tag=self._consumer)
 
     @contextmanager
     def _storing_problem(self) -> Iterator[None]:
@@ -96,16 +94,6 @@ class RabbitQueueReader(RabbitChannelReceiver):
         except PublishError as error:
             self.problem = self.problem or error
             raise
-
-    def _prevent_silent_resubscription(self) -> None:
-        """Makes RabbitMQ 3 cancel the consumer when its quorum queue is deleted.
-
-        If the queue is declared again at once, the server may subscribe the consumer to the new queue without notice, and then
-        never delivers the messages that it assigns to it. A quorum queue refuses new consumers on a channel with a global
-        prefetch limit, so this sets one that is too high to be reached. Setting the next consumer's prefetch count removes it.
-        """
-        if self._connection.version.startswith("3."):
-            self._connection.ask(self._channel, "basic_qos", prefetch_count=_PREFETCH_MAX, global_qos=True)
 
     def _was_deleted(self) -> bool:
         """Returns whether the queue was deleted under this reader, even if there is a new one. The server also cancels a
@@ -176,29 +164,4 @@ class RabbitQueueReader(RabbitChannelReceiver):
 
     def close(self, timeout_s: float = 0.0) -> None:
         """Closes the channel after the pending acknowledgements. The server returns all other messages to the queue."""
-        super().close()
-
-
-class Version3ClassicQueueReader(RabbitQueueReader):
-    """Reads a classic queue on RabbitMQ 3. When its single active consumer is cancelled, such a queue activates the next one,
-    but delivers the waiting messages only after a further subscription. So this reader makes one after each cancellation."""
-
-    def consume(self, prefetch: int) -> None:
-        replaces = bool(self._consumer)
-        super().consume(prefetch)
-        if replaces:
-            with self._storing_problem():
-                self._resume_deliveries()
-
-    def _resume_deliveries(self) -> None:
-        answer = self._connection.ask(self._channel, "basic_consume", self._name, self._arrive, arguments=NO_CREDIT)
-        self._connection.ask(self._channel, "basic_cancel", answer.method.consumer_tag)
-
-    def close(self, timeout_s: float = 0.0) -> None:
-        if self.is_open and self._consumer:
-            # This fails if the queue was deleted with its last consumer, or if the server is unreachable. Neither is a reason
-            # to keep the channel open.
-            with suppress(ChannelClosedByBroker, PublishError):
-                self._connection.ask(self._channel, "basic_cancel", self._consumer)
-                self._resume_deliveries()
         super().close()

@@ -19,14 +19,8 @@ from bothends.brokers.queue.contract import ConsumerQueueId, Reader
 from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.brokers.rabbitmq.connection import RabbitClusterConnector, RabbitConnection
 from bothends.brokers.rabbitmq.credit_reader import CreditQueueReader
-from bothends.brokers.rabbitmq.queue_reader import (
-    NO_CREDIT,
-    NOT_FOUND,
-    RabbitQueueReader,
-    Version3ClassicQueueReader,
-    queue_name,
-    queue_refusal,
-)
+from bothends.brokers.rabbitmq.queue_reader import NOT_FOUND, RabbitQueueReader, queue_name, queue_refusal
+from bothends.brokers.rabbitmq.version3_readers import NO_CREDIT, Version3ClassicQueueReader, Version3QuorumQueueReader
 from bothends.errors import ConfigError, PublishError
 
 _PRECONDITION_FAILED = 406
@@ -148,11 +142,13 @@ class _RabbitQueueReaderFactory:
         return reader
 
     def _reader_class(self, connection: RabbitConnection, topic: str) -> type[RabbitQueueReader]:
-        if connection.version.startswith("3.") and not _is_quorum_queue(connection, topic):
+        if not connection.version.startswith("3."):
+            return RabbitQueueReader
+        if not _is_quorum_queue(connection, topic):
             return Version3ClassicQueueReader
         if connection.version.startswith("3.13.") and self._ignores_global_limit(topic):
             return CreditQueueReader
-        return RabbitQueueReader
+        return Version3QuorumQueueReader
 
     def _ignores_global_limit(self, topic: str) -> bool:
         """Returns whether the server lets a quorum queue have a consumer on a channel with a global prefetch limit. The test
