@@ -402,27 +402,41 @@ def test_an_idle_reader_subscribes_to_a_queue_that_is_recreated_repeatedly(
     reader.subscription.close()
 
 
-@pytest.mark.parametrize("event", ["prefetch", "stop"])
-def test_a_classic_queue_goes_on_delivering_when_its_active_consumer_changes(
-    broker: Broker, channel: Any, topic_prefix: str, event: str, request: pytest.FixtureRequest
+@pytest.mark.parametrize("cancelled", ["own", "other"])
+def test_a_classic_queue_goes_on_delivering_when_its_active_consumer_is_cancelled(
+    broker: Broker, channel: Any, single: str, cancelled: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After any other number of messages than a multiple of 50, closing the channel would also restart the deliveries."""
-    queue = f"{topic_prefix}single"
-    channel.queue_declare(queue, durable=True, arguments={"x-queue-type": "classic", "x-single-active-consumer": True})
-    request.addfinalizer(lambda: channel.queue_delete(queue))
-    send(channel, queue, range(54))
-    until(lambda: channel.queue_declare(queue, passive=True).method.message_count == 54)
-    first = reader = Reader(broker, f"queue:{queue}")
-    held: list[Record] = []
-    until(lambda: held.extend(first.subscription.poll(50 - len(held), 0.1)) or len(held) == 50)
-    if event == "stop":
-        reader = Reader(broker, f"queue:{queue}")
-        until(lambda: reader.poll() == 0 and reader.calls)
-        first.subscription.stop_taking()
-        until(lambda: channel.queue_declare(queue, passive=True).method.consumer_count == 1)
-        first.subscription.ack([record.origin for record in held])
-        first.subscription.close()
+    """The reader cancels its own consumer when it changes the prefetch count, and must then not wait for its next check."""
+    monkeypatch.setattr("bothends.brokers.rabbitmq.version3_readers._CHECK_S", 0.1 if cancelled == "other" else 10 * HANG_S)
+    channel.queue_delete(single)
+    channel.queue_declare(single, durable=True, arguments={"x-queue-type": "classic", "x-single-active-consumer": True})
+    send(channel, single, range(5))
+    reader = Reader(broker, f"queue:{single}")
+    if cancelled == "own":
+        until(lambda: channel.queue_declare(single, passive=True).method.message_count == 5)
+        until(lambda: reader.subscription.poll(1, 0.1))
+    else:
+        channel.basic_qos(prefetch_count=1)
+        tag = channel.basic_consume(single, lambda *_: None)
+        until(lambda: reader.poll() == 0 and channel.queue_declare(single, passive=True).method.consumer_count == 2)
+        channel.basic_cancel(tag)
     until(lambda: reader.poll() == 4)
+    reader.subscription.close()
+
+
+@pytest.mark.parametrize("kind", ["classic"], indirect=True)
+def test_a_queue_that_changes_its_type_before_it_is_read_is_read_as_the_new_type(
+    broker: Broker, channel: Any, queue: str
+) -> None:
+    reader, partitions = Reader(broker, f"queue:{queue}"), [Partition(f"queue:{queue}", 0)]
+    reader.subscription.pause(partitions)
+    until(lambda: reader.poll() == 0 and reader.calls)
+    reader.subscription.resume(partitions)
+    for count in (1, 2, 3, 4):  # RabbitMQ 3 resubscribes the reader only if the declaration wins a race
+        channel.queue_delete(queue)
+        declare(channel, queue, "quorum")
+        send(channel, queue, [count])
+        until(lambda count=count: reader.poll() == count)
     reader.subscription.close()
 
 

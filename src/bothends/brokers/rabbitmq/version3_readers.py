@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any
 
 from pika.channel import Channel
 from pika.data import LongLong
-from pika.exceptions import ChannelClosedByBroker
 from pika.spec import Basic
 
 from bothends.brokers.rabbitmq.queue_reader import RabbitQueueReader
-from bothends.errors import PublishError
 
 NO_CREDIT = {"x-credit": {"credit": LongLong(0), "drain": False}}
 """The arguments of a consumer on RabbitMQ 3 that receives no messages until it grants credit."""
 _PREFETCH_MAX = 65_535
+_CHECK_S = 2.0
+"""Seconds between checks whether a classic queue has messages that it does not deliver."""
 
 
 def register_consumer(
@@ -40,8 +40,8 @@ class Version3QuorumQueueReader(RabbitQueueReader):
     """
 
     def _subscribe(self, prefetch: int) -> None:
-        """Setting the prefetch count removes the global limit. The requests go in one write, so that no deletion falls between
-        them."""
+        """Setting the prefetch count removes the global limit. The requests go in one write, so that the limit is not missing
+        for several round trips."""
         channel = self._channel
 
         def send(answer: Callable[[Any], None]) -> None:
@@ -58,24 +58,38 @@ class Version3QuorumQueueReader(RabbitQueueReader):
 
 class Version3ClassicQueueReader(RabbitQueueReader):
     """Reads a classic queue on RabbitMQ 3. When its single active consumer is cancelled, such a queue activates the next one,
-    but delivers the waiting messages only after a further subscription. So this reader makes one after each cancellation."""
+    but delivers the waiting messages only after a further subscription. So this reader briefly adds a consumer without credit
+    when it has replaced its own, and when it wants messages that the queue has but does not deliver."""
+
+    _check_at_s = 0.0
 
     def consume(self, prefetch: int) -> None:
         replaces = bool(self._consumer)
         super().consume(prefetch)
+        self._check_at_s = time.monotonic() + _CHECK_S
         if replaces:
-            with self._storing_problem():
-                self._resume_deliveries()
+            self._connection.soon(self._resume_deliveries)
+
+    def _subscribe(self, prefetch: int) -> None:
+        """Passes an argument that changes nothing, but that a queue of another type refuses if it has replaced this one."""
+        self._connection.ask(self._channel, "basic_qos", prefetch_count=prefetch)
+        options = {"consumer_tag": self._consumer, "arguments": {"x-cancel-on-ha-failover": False}}
+        self._connection.ask(self._channel, "basic_consume", self._name, self._arrive, **options)
+
+    def _request(self, wanted: int) -> None:
+        super()._request(wanted)
+        if wanted and not self._arrived and time.monotonic() >= self._check_at_s:
+            self._check_at_s = time.monotonic() + _CHECK_S
+            self._connection.soon(self._check)
+
+    def _check(self) -> None:
+        if self._channel.is_open:
+            self._channel.queue_declare(self._name, passive=True, callback=self._checked)
+
+    def _checked(self, answer: Any) -> None:
+        if answer.method.message_count:
+            self._resume_deliveries()
 
     def _resume_deliveries(self) -> None:
-        answer = self._connection.ask(self._channel, "basic_consume", self._name, self._arrive, arguments=NO_CREDIT)
-        self._connection.ask(self._channel, "basic_cancel", answer.method.consumer_tag)
-
-    def close(self, timeout_s: float = 0.0) -> None:
-        if self.is_open and self._consumer:
-            # This fails if the queue was deleted with its last consumer, or if the server is unreachable. Neither is a reason
-            # to keep the channel open.
-            with suppress(ChannelClosedByBroker, PublishError):
-                self._connection.ask(self._channel, "basic_cancel", self._consumer)
-                self._resume_deliveries()
-        super().close()
+        if self.is_open and self._channel.is_open and not self._stopping:
+            self._channel.basic_cancel(self._channel.basic_consume(self._name, self._arrive, arguments=NO_CREDIT))
