@@ -21,13 +21,20 @@ class Program(NamedTuple):
     started: int
 
 
-def find_programs(thread_id: int, *, within_s: float) -> set[Program]:
-    """Returns the programs that the thread has started in the last ``within_s`` seconds, with their descendants."""
+def find_programs(thread_id: int, *, since_s: float) -> set[Program]:
+    """Returns the programs that the thread has started since ``time.monotonic()`` was ``since_s``, with their descendants."""
     native_id = next((thread.native_id for thread in threading.enumerate() if thread.ident == thread_id), None)
     if not (children := _read_children(Path(f"/proc/{os.getpid()}/task/{native_id}"))):
         return set()
-    since = int((time.clock_gettime(time.CLOCK_BOOTTIME) - within_s) * os.sysconf("SC_CLK_TCK"))
+    since = _to_boot_ticks(since_s)
     return _with_descendants([program for program in children if program.started >= since])
+
+
+def _to_boot_ticks(monotonic_s: float) -> int:
+    """Converts a time of the monotonic clock to the unit of ``Program.started``. The result is never too late, which would hide
+    a program: a pause between the readings of the two clocks only makes their difference smaller, and the largest is used."""
+    difference_s = max(time.clock_gettime(time.CLOCK_BOOTTIME) - time.monotonic() for _ in range(3))
+    return int((monotonic_s + difference_s) * os.sysconf("SC_CLK_TCK"))
 
 
 def find_running(programs: set[Program]) -> set[Program]:

@@ -27,7 +27,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from bothends.base.system.interrupts import interrupt
-from bothends.base.system.thread_programs import Program, find_programs, kill_programs
+from bothends.base.system.thread_programs import Program, find_programs, find_running, kill_programs
 from bothends.core.consuming import HandlerStuck, HandlerTimeout
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.verdict import StalledConnectionSide
@@ -75,7 +75,7 @@ class AbandonedThread:
     messages: Sequence[Delivery] = ()
     waited_s: float = 0.0
     programs: set[Program] = field(default_factory=set)
-    """The programs that a run without a transaction had started when it was interrupted."""
+    """The programs that a run without a transaction had started when it was interrupted, and their descendants."""
     is_interrupted: bool = False
     is_in_call: bool = False
     """Whether ``effects`` had any call at the last check."""
@@ -93,7 +93,7 @@ class AbandonedThread:
         cleanup of ``subprocess.run`` kills only a shell, after which that shell's programs cannot be found."""
         if self.thread_id is not None and not self.is_interrupted:
             if self.key is not None and not self.effects:
-                self.programs |= find_programs(self.thread_id, within_s=time.monotonic() - self.began_s)
+                self.programs |= find_programs(self.thread_id, since_s=self.began_s)
             self.is_interrupted = interrupt(self.thread_id)
 
     def is_awaited(self) -> bool:
@@ -181,6 +181,7 @@ class AbandonedThreadWatcher:
         now_s = time.monotonic()
         is_silent = self._host.clock.watch_for_silence()() is not StalledConnectionSide.NONE
         for late in self.by_slot.values():
+            late.programs = find_running(late.programs)  # a shell may have begun its next command
             late.interrupt_once()
             late.waited_s += 0.0 if is_silent else min(now_s - late.checked_at_s, _STEP_MAX_S)
             late.checked_at_s = now_s
