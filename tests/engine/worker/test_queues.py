@@ -424,14 +424,53 @@ def test_a_classic_queue_goes_on_delivering_when_its_active_consumer_is_cancelle
     reader.subscription.close()
 
 
-@pytest.mark.parametrize("kind", ["classic"], indirect=True)
-def test_a_queue_that_changes_its_type_before_it_is_read_is_read_as_the_new_type(
-    broker: Broker, channel: Any, queue: str
-) -> None:
+def reader_after_a_pause(broker: Broker, queue: str) -> Reader:
+    """Returns a reader that has opened the queue while it was paused, and so has not subscribed yet."""
     reader, partitions = Reader(broker, f"queue:{queue}"), [Partition(f"queue:{queue}", 0)]
     reader.subscription.pause(partitions)
     until(lambda: reader.poll() == 0 and reader.calls)
     reader.subscription.resume(partitions)
+    return reader
+
+
+def test_a_quorum_queue_that_becomes_a_classic_queue_during_a_pause_goes_on_delivering(
+    broker: Broker, channel: Any, single: str
+) -> None:
+    reader = reader_after_a_pause(broker, single)
+    channel.queue_delete(single)
+    channel.queue_declare(single, durable=True, arguments={"x-queue-type": "classic", "x-single-active-consumer": True})
+    send(channel, single, range(5))
+    until(lambda: channel.queue_declare(single, passive=True).method.message_count == 5)
+    until(lambda: reader.subscription.poll(1, 0.1))
+    until(lambda: reader.poll() == 4)
+    reader.subscription.close()
+
+
+def test_a_queue_that_becomes_a_stream_during_a_pause_is_refused(broker: Broker, channel: Any, queue: str) -> None:
+    reader = reader_after_a_pause(broker, queue)
+    channel.queue_delete(queue)
+    declare(channel, queue, "stream")
+    send(channel, queue, [1])
+    with closing(reader.subscription), pytest.raises(ConfigError, match="is a stream"):
+        until(reader.poll)
+
+
+@pytest.mark.parametrize("kind", ["classic"], indirect=True)
+def test_a_queue_that_changes_its_type_before_it_is_read_is_read_as_the_new_type(
+    broker: Broker, channel: Any, queue: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def replace_afterwards(*arguments: Any) -> bool:
+        once.undo()
+        try:
+            return queues._is_quorum_queue(*arguments)
+        finally:
+            channel.queue_delete(queue)
+            declare(channel, queue, "quorum")
+
+    reader = Reader(broker, f"queue:{queue}")
+    with monkeypatch.context() as once:
+        once.setattr(queues, "_is_quorum_queue", replace_afterwards)
+        until(lambda: reader.poll() == 0 and reader.calls)
     for count in (1, 2, 3, 4):  # RabbitMQ 3 resubscribes the reader only if the declaration wins a race
         channel.queue_delete(queue)
         declare(channel, queue, "quorum")

@@ -66,7 +66,12 @@ class CreditQueueReader(RabbitQueueReader):
     """
 
     def __init__(
-        self, connection: RabbitConnection, partition: Partition, offsets: Iterator[int], wake: Callable[[], None]
+        self,
+        connection: RabbitConnection,
+        partition: Partition,
+        offsets: Iterator[int],
+        wake: Callable[[], None],
+        choose_class: Callable[[], type[RabbitQueueReader]],
     ) -> None:
         self._credit = 0
         """How many more messages the current consumer may receive."""
@@ -78,7 +83,7 @@ class CreditQueueReader(RabbitQueueReader):
         """The tag of the previous consumer, until the server has confirmed the current one."""
         self._acknowledged: list[int] = []
         """The delivery tags whose acknowledgements have not been sent yet."""
-        super().__init__(connection, partition, offsets, wake)
+        super().__init__(connection, partition, offsets, wake, choose_class)
         self._soon(lambda: self._channel.add_callback(self._answered, [_CreditOk], one_shot=False))
 
     def _request(self, wanted: int) -> None:

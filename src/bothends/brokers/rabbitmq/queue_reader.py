@@ -52,11 +52,19 @@ class RabbitQueueReader(RabbitChannelReceiver):
     when it changes the prefetch count. That count follows what the worker wants, because a quorum queue counts deliveries."""
 
     def __init__(
-        self, connection: RabbitConnection, partition: Partition, offsets: Iterator[int], wake: Callable[[], None]
+        self,
+        connection: RabbitConnection,
+        partition: Partition,
+        offsets: Iterator[int],
+        wake: Callable[[], None],
+        choose_class: Callable[[], type[RabbitQueueReader]],
     ) -> None:
         self.problem: PublishError | None = None
         self._partition, self._offsets, self._log = partition, offsets, uuid.uuid4().hex
         self._name, self._stopping = queue_name(partition.topic), False
+        self._choose_class = choose_class
+        """Tests the queue's type, and returns the class of reader that it needs."""
+        self._has_started = self._was_paused = False
         self._consumer, self._prefetch = "", 0
         """The tag and the prefetch count of the current consumer."""
         self._unsettled: dict[int, Any] = {}
@@ -125,6 +133,7 @@ class RabbitQueueReader(RabbitChannelReceiver):
             )
         if not self._stopping and may_begin():
             try:
+                self._check_type_after_pause(most)
                 self._request(most)
             except PublishError as error:
                 raise QueueLost(str(error), deleted=self._was_deleted()) from error
@@ -136,6 +145,17 @@ class RabbitQueueReader(RabbitChannelReceiver):
             record = record_of(self._partition, offset, properties, method.routing_key, body, self._log)
             taken.append(QueueDelivery(record, method.delivery_tag, method.redelivered))
         return taken
+
+    def _check_type_after_pause(self, wanted: int) -> None:
+        """Tests the queue's type again if a pause has delayed the first subscription. Without a subscription, the server does
+        not report that the queue was replaced."""
+        if not wanted:
+            self._was_paused = True
+        elif not self._has_started:
+            self._has_started = True
+            with self._storing_problem():
+                if self._was_paused and self._choose_class() is not type(self):
+                    raise QueueLost("the queue was replaced by one of another type", deleted=True)
 
     def _request(self, wanted: int) -> None:
         if prefetch := self._better_prefetch(wanted):

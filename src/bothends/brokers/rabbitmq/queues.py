@@ -10,6 +10,7 @@ import itertools
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
+from functools import partial
 from typing import Any
 
 from pika.exceptions import ChannelClosedByBroker
@@ -128,20 +129,20 @@ class _RabbitQueueReaderFactory:
 
     def reader(self, place: ConsumerQueueId, partition: Partition, wake: Callable[[], None]) -> Reader:
         topic, connection = place.topic, self._connected()
-        if _is_stream(connection, topic):
-            raise ConfigError(
-                f"{topic!r} is a stream, and a worker would miss the messages that arrive while it is down: bind a quorum "
-                "queue to the exchange that fills the stream and read that, or read the exchange as a topic"
-            )
         before = self._last[topic].problem if topic in self._last else None
-        reader_class = self._reader_class(connection, topic)
-        reader = self._last[topic] = reader_class(connection, partition, self._offsets[topic], wake)
+        choose_class = partial(self._reader_class, connection, topic)
+        reader = self._last[topic] = choose_class()(connection, partition, self._offsets[topic], wake, choose_class)
         # Access was denied last time, so test it now. Otherwise the new assignment would count as the end of the outage.
         if before is not None and before.reason == "denied":
             reader.consume(1)
         return reader
 
     def _reader_class(self, connection: RabbitConnection, topic: str) -> type[RabbitQueueReader]:
+        if _is_stream(connection, topic):
+            raise ConfigError(
+                f"{topic!r} is a stream, and a worker would miss the messages that arrive while it is down: bind a quorum "
+                "queue to the exchange that fills the stream and read that, or read the exchange as a topic"
+            )
         if not connection.version.startswith("3."):
             return RabbitQueueReader
         if not _is_quorum_queue(connection, topic):
