@@ -24,7 +24,7 @@ from typing import Any
 
 from bothends.base.contexts import RUNNING
 from bothends.base.system.thread_inheritance import get_inherited
-from bothends.base.system.thread_programs import Program, find_running, kill_programs, read_program
+from bothends.base.system.thread_programs import Program, find_running, kill_programs, note_descendants, read_program
 
 STARTED: ContextVar[StartedWork | None] = ContextVar("bothends_started_work", default=None)
 """Set where the running handler does not identify the owner: in an ``async def`` Django task."""
@@ -82,6 +82,13 @@ class StartedWork:
                 self._programs[program] = origin
                 if len(self._programs) % _PRUNE_EVERY == 0:
                     self._programs = {old: where for old, where in self._programs.items() if read_program(old.pid) == old}
+
+    def note_descendants(self, pid: int) -> None:
+        """Notes the descendants of a program of this call, which cannot be found once that program has ended."""
+        if (program := read_program(pid)) is not None and (origin := self._programs.get(program)) is not None:
+            descendants = find_running({program})
+            with self._lock:
+                self._programs.update(dict.fromkeys(descendants, origin))
 
     def start_job(self, submit: Callable[[Callable[[], Any]], asyncio.Future[Any]], function: Callable[[], Any]) -> Any:
         """Passes ``function`` to an executor through ``submit``, and returns the future of its result."""
@@ -222,11 +229,18 @@ def find_owner() -> StartedWork | None:
 
 def track_started_work(loop: asyncio.AbstractEventLoop) -> None:
     """Makes ``loop`` and the ``subprocess`` module report what coroutine handlers start. May be repeated."""
+    track_signals()
     _wrap(subprocess.Popen, "__init__", _wrap_popen)
     _wrap(loop, "run_in_executor", _wrap_run_in_executor)
     if not isinstance(loop, asyncio.BaseEventLoop):  # uvloop does not use ``subprocess``
         _wrap(loop, "subprocess_exec", _wrap_subprocess_method)
         _wrap(loop, "subprocess_shell", _wrap_subprocess_method)
+
+
+def track_signals() -> None:
+    """Makes the ``subprocess`` module report that a handler, plain or coroutine, signals a program. May be repeated.
+    ``subprocess.run`` kills only the shell that it has started, and leaves that shell's current command running."""
+    _wrap(subprocess.Popen, "send_signal", _wrap_send_signal)
 
 
 def _wrap(owner: object, name: str, make_wrapper: Callable[[Any], Callable[..., Any]]) -> None:
@@ -243,6 +257,17 @@ def _wrap_popen(original: Callable[..., None]) -> Callable[..., None]:
         _note_program(process.pid)
 
     return start
+
+
+def _wrap_send_signal(original: Callable[..., None]) -> Callable[..., None]:
+    def send_signal(process: subprocess.Popen[Any], /, *arguments: Any, **options: Any) -> None:
+        if (origin := _THREAD.origin) is not None:
+            origin.owner.note_descendants(process.pid)
+        else:
+            note_descendants(process.pid)
+        original(process, *arguments, **options)
+
+    return send_signal
 
 
 def _wrap_subprocess_method(original: Callable[..., Any]) -> Callable[..., Any]:

@@ -3,35 +3,25 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 import logging
 import operator
-import os
 import socket
-import subprocess
 import sys
 import threading
-import time
 import uuid
 from collections.abc import Callable, Iterator
 from functools import partial
-from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
-import psutil
 import pytest
 
 from bothends import Retry
 from bothends.admin import status
 from bothends.base.system.interrupts import Interrupted, interrupt
-from bothends.base.system.processes import boot_clock
-from bothends.base.system.thread_programs import read_program
 from bothends.brokers.memory import MemoryBroker
 from bothends.engine.handling.running.middleware import wrap_in_middleware
 from bothends.engine.handling.transactions.verdict import StalledConnectionSide
 from bothends.engine.worker import Worker
-from bothends.engine.worker.abandoned_threads import AbandonedThread
 from bothends.errors import StoreUnavailable
 from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.steps import Steps
@@ -304,83 +294,3 @@ def test_a_consumer_with_too_many_stuck_threads_can_retire(desk: Desk, broker: M
         worker.retire()
         until(worker._slots.have_ended.is_set)
     assert Stage.current.errors.pop().startswith("too_many_handlers_stuck")
-
-
-@contextlib.contextmanager
-def noted_program(noted: Path) -> Iterator[psutil.Process]:
-    """Waits until a shell has written a program's pid to the file, and kills that program after the block."""
-    program = psutil.Process(int(until(lambda: noted.exists() and noted.read_text())))
-    try:
-        yield program
-    finally:
-        with contextlib.suppress(psutil.NoSuchProcess):
-            program.kill()
-
-
-def wait_until_ended(program: psutil.Process) -> None:
-    with contextlib.suppress(psutil.NoSuchProcess):
-        until(lambda: program.status() == psutil.STATUS_ZOMBIE)
-
-
-@real_time
-def test_the_programs_in_a_shell_of_an_interrupted_handler_end_before_its_retry(
-    desk: Desk, broker: MemoryBroker, tmp_path: Path
-) -> None:
-    noted = tmp_path / "pid"
-
-    def handler(event: Placed, ctx: Any) -> None:
-        subprocess.run(["sh", "-c", f"sleep 600 & echo $! > {noted}; wait"], timeout=10 * HANG_S)
-
-    desk.declare(handler, effects=True, retry=Retry(attempts=1))
-    with working(desk, broker) as worker, noted_program(noted) as program:
-        time_out(worker)
-        until(lambda: desk.rows("reason", "dead_letters"))
-        wait_until_ended(program)
-
-
-@real_time
-def test_a_program_that_a_shell_starts_after_the_interrupt_ends_too(desk: Desk, broker: MemoryBroker, tmp_path: Path) -> None:
-    noted, shells, may_end = tmp_path / "pid", [], threading.Event()
-
-    def handler(event: Placed, ctx: Any) -> None:
-        with subprocess.Popen(["sh", "-c", f"read line; sleep 600 & echo $! > {noted}; wait"], stdin=subprocess.PIPE) as shell:
-            try:
-                shells.append(shell)
-                until(lambda: False)
-            finally:
-                may_end.wait(HANG_S)
-                shell.kill()  # as subprocess.run does
-
-    desk.declare(handler, effects=True, retry=Retry(attempts=1))
-    with working(desk, broker) as worker:
-        [shell] = until(lambda: shells)
-        time_out(worker)
-        until(lambda: any(late.is_interrupted for late in list(worker._slots.abandoned_threads.by_slot.values())))
-        shell.stdin.close()
-        with noted_program(noted) as program:
-            wait_for_checks(worker)
-            may_end.set()
-            wait_until_ended(program)
-
-
-@real_time
-@pytest.mark.parametrize("pause_after", range(6))
-def test_a_pause_of_the_clock_thread_does_not_change_which_programs_it_finds(
-    desk: Desk, monkeypatch: pytest.MonkeyPatch, pause_after: int
-) -> None:
-    """The clocks jump by a minute between two readings, as if the thread had lost the processor."""
-    readings = itertools.count()
-
-    def paused(clock: Callable[..., float]) -> Callable[..., float]:
-        return lambda *arguments: clock(*arguments) + (60 if next(readings) > pause_after else 0)
-
-    clocks = SimpleNamespace(monotonic=paused(time.monotonic), clock_gettime=paused(time.clock_gettime))
-    clocks.CLOCK_BOOTTIME = time.CLOCK_BOOTTIME
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as earlier:
-        until(lambda: boot_clock() > (read_program(earlier.pid).started + 10) / os.sysconf("SC_CLK_TCK"))
-        late = AbandonedThread(threading.get_ident(), "a", set(), "timeout", checked_at_s=0, began_s=time.monotonic())
-        with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as own, monkeypatch.context() as patches:
-            patches.setattr("bothends.engine.worker.abandoned_threads.time", clocks)
-            patches.setattr("bothends.base.system.thread_programs.time", clocks)
-            late.interrupt_once()
-    assert [program.pid for program in late.programs] == [own.pid]

@@ -269,6 +269,29 @@ async def test_a_shared_clients_background_work_outlasts_the_attempt_that_starte
     assert (retried, is_program_running, outcomes) == ([True], True, [None])
 
 
+@only_sqlite
+async def test_a_command_that_a_shell_on_a_thread_begins_after_the_timeout_ends(desk, broker, export):
+    programs = []
+
+    def run_shell():
+        command = ["sh", "-c", "read line; sleep 600 & echo $!; wait"]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as shell:
+            export()
+            shell.stdin.close()
+            programs.append(int(shell.stdout.readline()))
+            shell.kill()  # as subprocess.run does at its own timeout
+
+    async def handler(event, ctx):
+        await asyncio.to_thread(run_shell)
+
+    desk.declare(handler, effects=True, timeout_s=TIMEOUT_S, retry=Retry(attempts=1))
+    async with working_on_loop(desk, broker, export) as worker:
+        await time_out_when(lambda: export.seen)
+        await eventually(lambda: abandoned(worker))
+        export.may_end.set()
+        await eventually(lambda: programs and not is_running(programs[0]))
+
+
 def test_a_shell_does_not_begin_its_next_command_while_its_programs_are_killed(monkeypatch):
     def kill_and_let_others_run(pid, number, kill=os.kill):
         kill(pid, number)

@@ -1,4 +1,4 @@
-"""Finds the programs that one thread of this process has started, so that they can be killed after that thread has ended.
+"""Finds the programs that one thread of this process has started, so that they can be killed after a timeout.
 
 This needs Linux's /proc. Elsewhere no program is found.
 """
@@ -7,7 +7,6 @@ import contextlib
 import os
 import signal
 import threading
-import time
 from pathlib import Path
 from typing import NamedTuple
 
@@ -21,20 +20,44 @@ class Program(NamedTuple):
     started: int
 
 
-def find_programs(thread_id: int, *, since_s: float) -> set[Program]:
-    """Returns the programs that the thread has started since ``time.monotonic()`` was ``since_s``, with their descendants."""
-    native_id = next((thread.native_id for thread in threading.enumerate() if thread.ident == thread_id), None)
-    if not (children := _read_children(Path(f"/proc/{os.getpid()}/task/{native_id}"))):
-        return set()
-    since = _to_boot_ticks(since_s)
-    return _with_descendants([program for program in children if program.started >= since])
+class _ThreadState(threading.local):
+    run: RunPrograms | None = None
 
 
-def _to_boot_ticks(monotonic_s: float) -> int:
-    """Converts a time of the monotonic clock to the unit of ``Program.started``. The result is never too late, which would hide
-    a program: a pause between the readings of the two clocks only makes their difference smaller, and the largest is used."""
-    difference_s = max(time.clock_gettime(time.CLOCK_BOOTTIME) - time.monotonic() for _ in range(3))
-    return int((monotonic_s + difference_s) * os.sysconf("SC_CLK_TCK"))
+_THREAD = _ThreadState()
+
+
+class RunPrograms:
+    """The programs that the current thread starts from now on, and their descendants.
+
+    A descendant can be found only while its parent is alive, so it must be noted before that parent is killed. The programs of
+    earlier runs are told apart by their ids, because start times have a resolution of only 10 milliseconds.
+    """
+
+    def __init__(self) -> None:
+        self._thread = f"/proc/self/task/{threading.get_native_id()}"
+        self._earlier = _read_child_ids(self._thread)
+        self._noted: set[Program] = set()
+        _THREAD.run = self
+
+    def note(self, only: int | None = None) -> None:
+        """Notes the run's programs, or only the one with this id, and their descendants. The run's thread must be alive."""
+        own = _read_child_ids(self._thread) - self._earlier
+        self._noted.update(_with_descendants(_read_programs(own if only is None else own & {only})))
+
+    def kill(self) -> None:
+        self.note()
+        kill_programs(self._noted.copy())
+
+    def end_run(self) -> None:
+        """Makes ``note_descendants`` ignore this thread. Only the run's thread may call it."""
+        _THREAD.run = None
+
+
+def note_descendants(pid: int) -> None:
+    """Notes the descendants of a program that the current thread is about to signal, if this thread's run has started it."""
+    if (run := _THREAD.run) is not None:
+        run.note(pid)
 
 
 def find_running(programs: set[Program]) -> set[Program]:
@@ -59,16 +82,20 @@ def _with_descendants(programs: list[Program]) -> set[Program]:
             found.add(program)
             with contextlib.suppress(OSError):  # it has ended meanwhile
                 for thread in Path(f"/proc/{program.pid}/task").iterdir():
-                    programs += _read_children(thread)
+                    programs += _read_programs(_read_child_ids(thread))
     return found
 
 
-def _read_children(thread: Path) -> list[Program]:
+def _read_child_ids(thread: str | Path) -> set[int]:
     try:
-        pids = (thread / "children").read_text().split()
+        with open(f"{thread}/children", "rb", buffering=0) as children:
+            return set(map(int, children.read().split()))
     except OSError:
-        return []
-    return [program for pid in pids if (program := read_program(int(pid))) is not None]
+        return set()
+
+
+def _read_programs(pids: set[int]) -> list[Program]:
+    return [program for pid in pids if (program := read_program(pid)) is not None]
 
 
 def read_program(pid: int) -> Program | None:

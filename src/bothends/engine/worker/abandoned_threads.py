@@ -23,11 +23,10 @@ grace period, it can also overlap when the partition moves to another worker.
 
 import time
 from collections.abc import Callable, Sequence, Set
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 
 from bothends.base.system.interrupts import interrupt
-from bothends.base.system.thread_programs import Program, find_programs, find_running, kill_programs
 from bothends.core.consuming import HandlerStuck, HandlerTimeout
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.verdict import StalledConnectionSide
@@ -70,12 +69,8 @@ class AbandonedThread:
     """The ``ctx.once`` calls that the thread is making now."""
     cause: str
     checked_at_s: float
-    began_s: float
-    """When the run that has timed out began."""
     messages: Sequence[Delivery] = ()
     waited_s: float = 0.0
-    programs: set[Program] = field(default_factory=set)
-    """The programs that a run without a transaction had started when it was interrupted, and their descendants."""
     is_interrupted: bool = False
     is_in_call: bool = False
     """Whether ``effects`` had any call at the last check."""
@@ -89,11 +84,8 @@ class AbandonedThread:
     """The error with which a coroutine handler has ended."""
 
     def interrupt_once(self) -> None:
-        """Interrupts the thread unless that was done before, so that it can clean up. Its programs are noted first, because the
-        cleanup of ``subprocess.run`` kills only a shell, after which that shell's programs cannot be found."""
+        """Interrupts the thread unless that was done before, so that it can clean up."""
         if self.thread_id is not None and not self.is_interrupted:
-            if self.key is not None and not self.effects:
-                self.programs |= find_programs(self.thread_id, since_s=self.began_s)
             self.is_interrupted = interrupt(self.thread_id)
 
     def is_awaited(self) -> bool:
@@ -135,17 +127,17 @@ class AbandonedThreadWatcher:
         config = self._shared.config
         culprit = timed_out.culprits[0]
         cause = f"the handler ran longer than timeout_s={config.timeout_of(culprit.handler):g}"
-        began_s = timed_out.work.entered_s
         key = culprit.queue if culprit.effects else None
-        late = AbandonedThread(thread_id, key, effects, cause, time.monotonic(), began_s, timed_out.culprits)
+        late = AbandonedThread(thread_id, key, effects, cause, time.monotonic(), timed_out.culprits)
         self.by_slot[slot] = late
         self._host.abandoned_calls[late] = AbandonedThreadCalls(effects, config.worker, config.lease_s)
+        if (programs := timed_out.work.programs) is not None:
+            programs.note()  # the handler's cleanup may end a shell, after which that shell's programs cannot be found
         late.interrupt_once()
         return late
 
     def note_ended(self, slot: object) -> None:
         if (late := self.by_slot.pop(slot, None)) is not None:
-            kill_programs(late.programs)  # they must not overlap the retry
             late.has_ended = True
             self._host.withheld_keys.pop(late, None)
             del self._host.abandoned_calls[late]
@@ -181,7 +173,6 @@ class AbandonedThreadWatcher:
         now_s = time.monotonic()
         is_silent = self._host.clock.watch_for_silence()() is not StalledConnectionSide.NONE
         for late in self.by_slot.values():
-            late.programs = find_running(late.programs)  # a shell may have begun its next command
             late.interrupt_once()
             late.waited_s += 0.0 if is_silent else min(now_s - late.checked_at_s, _STEP_MAX_S)
             late.checked_at_s = now_s

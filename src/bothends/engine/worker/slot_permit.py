@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack
 
 from bothends.base.system import deadline
+from bothends.base.system.thread_programs import RunPrograms
 from bothends.engine.handling.running.runner_connections import RunAndCommitFencingCheck
 from bothends.engine.handling.transactions.commands import (
     EndSuspectIsolationCommand,
@@ -138,11 +139,14 @@ class WorkerFencingCheck(RunAndCommitFencingCheck):
 
     def enter(self, culprits: Sequence[Delivery]) -> bool:
         # A coroutine handler passes no culprits, and gets the consumer's timeout.
+        programs = RunPrograms() if culprits and culprits[0].effects else None
         now_s = time.monotonic()
         due_s = now_s + self._config.timeout_of(culprits[0].handler if culprits else None)
         with self._lock:
             self.work.entered_s = now_s
             self.is_in_user_code = self._in_flight.enter(self.work, culprits, due_s)
+            if self.is_in_user_code:
+                self.work.programs = programs
         if self.is_in_user_code:
             deadline.enter(self.work, due_s)
         return self.is_in_user_code
@@ -150,6 +154,8 @@ class WorkerFencingCheck(RunAndCommitFencingCheck):
     def leave(self) -> bool:
         self.is_in_user_code = False
         deadline.leave(self.work)
+        if self.work.programs is not None:
+            self.work.programs.end_run()
         with self._lock:
             return self._in_flight.leave(self.work)
 

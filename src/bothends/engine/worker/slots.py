@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from threading import Event, get_ident
 
+from bothends.base.started_work import track_signals
 from bothends.base.system import deadline
 from bothends.base.system.thread_end import at_thread_end
 from bothends.core.connection_loans import ConnectionLoan
@@ -47,6 +48,7 @@ class HandlerRunScheduler:
     def __init__(
         self, shared: WorkerSharedState, retire_process: Callable[[], bool] | None, wake_poller: Callable[[], None]
     ) -> None:
+        track_signals()
         consumer = shared.config.consumer
         self.abandoned_threads = AbandonedThreadWatcher(shared, retire_process)
         self._overdue_runs = OverdueRunWatcher(shared, self.abandoned_threads, retire_process)
@@ -222,6 +224,8 @@ class HandlerRunScheduler:
             _log.debug("abandoned_handler_returned", consumer=self._shared.group)
         else:
             self._shared.fail(error)
+        if (work := slot.permit.work).taken and work.programs is not None:
+            work.programs.kill()  # they must not overlap the retry
         with self._host.lock:
             self.abandoned_threads.note_ended(slot)
             self._finish(slot)

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
+from bothends.base.system.thread_programs import RunPrograms
 from bothends.brokers.contract import Partition
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.crash_suspects import Name
@@ -56,6 +57,8 @@ class HandlerWorkItem:
     """The messages whose synchronous handler runs now."""
     entered_s: float = 0.0
     """When the latest call of user code began."""
+    programs: RunPrograms | None = None
+    """The programs that this call has started, if it belongs to a synchronous handler without a transaction."""
     deadline_s: float = math.inf
     began_s: float = 0.0
     seen: tuple[float, float] = (math.inf, 0.0)
