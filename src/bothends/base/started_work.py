@@ -4,8 +4,8 @@ threads of an executor, programs, and ``ctx.once`` calls in other asyncio tasks.
 An asyncio task or a function that the cancellation does not reach may belong to a shared client, and serve other messages. So
 it is left alone, together with the programs that it has started.
 
-Python has no hook for functions and programs, so ``track_started_work`` wraps the methods that start them. The wrappers change
-nothing outside a coroutine handler, and a handler that starts nothing pays nothing.
+Python has no hook for functions and programs, so ``track_started_work`` wraps the methods that start them. The wrappers do
+nothing outside a handler, and a handler that starts nothing pays nothing. Plain handlers use only ``track_signals``.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from collections.abc import Callable
 from concurrent.futures import CancelledError, ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial, wraps
 from typing import Any
 
 from bothends.base.contexts import RUNNING
 from bothends.base.system.thread_inheritance import get_inherited
-from bothends.base.system.thread_programs import Program, find_running, kill_programs, note_descendants, read_program
+from bothends.base.system.thread_programs import Program, find_running, get_current_run, kill_programs, read_program
 
 STARTED: ContextVar[StartedWork | None] = ContextVar("bothends_started_work", default=None)
 """Set where the running handler does not identify the owner: in an ``async def`` Django task."""
@@ -41,6 +41,8 @@ class _Origin:
     owner: StartedWork
     task: asyncio.Task[Any] | None
     job: asyncio.Future[Any] | None = None
+    calls: tuple[object, ...] = field(default_factory=get_inherited)
+    """The ``ctx.once`` calls within which the task or function was running."""
 
     def is_cancelled_job(self) -> bool:
         return self.job is not None and self.job.cancelled()
@@ -67,7 +69,7 @@ class StartedWork:
         self.is_timed_out = False
         self.handler_task: asyncio.Task[Any] | None = None
         """The asyncio task that runs the handler. Its programs are killed although it outlasts the handler."""
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()  # a finalizer may signal a program while its thread holds this
         self._programs: dict[Program, _Origin] = {}
         self._running_jobs: set[_Origin] = set()
         self._running_calls: set[object] = set()
@@ -89,6 +91,12 @@ class StartedWork:
             descendants = find_running({program})
             with self._lock:
                 self._programs.update(dict.fromkeys(descendants, origin))
+
+    def spare_programs(self, call: object) -> None:
+        with self._lock:
+            self._programs = {
+                program: origin for program, origin in self._programs.items() if all(own is not call for own in origin.calls)
+            }
 
     def start_job(self, submit: Callable[[Callable[[], Any]], asyncio.Future[Any]], function: Callable[[], Any]) -> Any:
         """Passes ``function`` to an executor through ``submit``, and returns the future of its result."""
@@ -227,6 +235,20 @@ def find_owner() -> StartedWork | None:
     return started
 
 
+def prepare_to_spare_programs(call: object) -> Callable[[], None]:
+    """Must precede the function of a ``ctx.once`` call. Returns what to call once that function has returned, so that its
+    programs survive a timeout. A retry gets the stored result, and does not start them again."""
+    if (run := get_current_run()) is not None:
+        return partial(run.spare_children, other_than=run.list_children())
+    scope = RUNNING.get()
+
+    def spare() -> None:
+        if (started := getattr(scope, "started", None)) is not None:
+            started.spare_programs(call)
+
+    return spare
+
+
 def track_started_work(loop: asyncio.AbstractEventLoop) -> None:
     """Makes ``loop`` and the ``subprocess`` module report what coroutine handlers start. May be repeated."""
     track_signals()
@@ -238,7 +260,7 @@ def track_started_work(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def track_signals() -> None:
-    """Makes the ``subprocess`` module report that a handler, plain or coroutine, signals a program. May be repeated.
+    """Makes the ``subprocess`` module report when a plain handler, or a coroutine's function on a thread, signals a program.
     ``subprocess.run`` kills only the shell that it has started, and leaves that shell's current command running."""
     _wrap(subprocess.Popen, "send_signal", _wrap_send_signal)
 
@@ -263,8 +285,8 @@ def _wrap_send_signal(original: Callable[..., None]) -> Callable[..., None]:
     def send_signal(process: subprocess.Popen[Any], /, *arguments: Any, **options: Any) -> None:
         if (origin := _THREAD.origin) is not None:
             origin.owner.note_descendants(process.pid)
-        else:
-            note_descendants(process.pid)
+        elif (run := get_current_run()) is not None:
+            run.note(process.pid)
         original(process, *arguments, **options)
 
     return send_signal

@@ -446,8 +446,12 @@ def test_a_quorum_queue_that_becomes_a_classic_queue_during_a_pause_goes_on_deli
     reader.subscription.close()
 
 
-def test_a_queue_that_becomes_a_stream_during_a_pause_is_refused(broker: Broker, channel: Any, queue: str) -> None:
-    reader = reader_after_a_pause(broker, queue)
+def test_a_queue_that_becomes_a_stream_during_a_pause_is_refused(
+    broker: Broker, channel: Any, queue: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as slow:  # opening the queue uses up the poll's time
+        slow.setattr("bothends.brokers.rabbitmq.queue_reader.may_begin", lambda: False)
+        reader = reader_after_a_pause(broker, queue)
     channel.queue_delete(queue)
     declare(channel, queue, "stream")
     send(channel, queue, [1])

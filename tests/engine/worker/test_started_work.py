@@ -292,6 +292,34 @@ async def test_a_command_that_a_shell_on_a_thread_begins_after_the_timeout_ends(
         await eventually(lambda: programs and not is_running(programs[0]))
 
 
+@only_sqlite
+@pytest.mark.parametrize("place", ["event loop", "thread"])
+async def test_the_program_of_a_call_that_has_returned_outlasts_the_timeout(desk, broker, place):
+    """The retry gets the stored result, and does not start the program again."""
+    programs, attempts = [], []
+
+    def start():
+        programs.append(subprocess.Popen(["cat"], stdin=subprocess.PIPE))
+
+    async def launch(key):
+        start() if place == "event loop" else await asyncio.to_thread(start)
+        return True
+
+    async def handler(event, ctx):
+        await ctx.once("launch", launch, result=bool)
+        attempts.append(ctx.attempt)
+        if ctx.attempt == 1:
+            await asyncio.Event().wait()
+
+    desk.declare(handler, effects=True, timeout_s=TIMEOUT_S, retry=TWICE)
+    async with working_on_loop(desk, broker):
+        await time_out_when(lambda: attempts)
+        await eventually(lambda: len(attempts) == 2)
+    [program] = programs
+    program.communicate(timeout=HANG_S)
+    assert program.returncode == 0
+
+
 def test_a_shell_does_not_begin_its_next_command_while_its_programs_are_killed(monkeypatch):
     def kill_and_let_others_run(pid, number, kill=os.kill):
         kill(pid, number)

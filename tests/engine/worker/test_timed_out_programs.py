@@ -1,14 +1,18 @@
 """The programs of a timed-out plain handler without a transaction end before its retry begins, and others are left alone."""
 
 import contextlib
+import errno
+import os
 import subprocess
 import threading
 import uuid
+from unittest import mock
 
 import psutil
 import pytest
 
 from bothends import Retry
+from bothends.base.system.thread_programs import RunPrograms
 from bothends.brokers.memory import MemoryBroker
 from tests.engine.worker.conftest import TOPIC
 from tests.engine.worker.working import publish, time_out, working
@@ -50,6 +54,12 @@ class Shell:
         with contextlib.suppress(psutil.NoSuchProcess):
             return self.program.status() == psutil.STATUS_ZOMBIE
         return True
+
+    def has_survived(self):
+        """Ends the command. A shell that was not killed then exits normally."""
+        with contextlib.suppress(psutil.NoSuchProcess):
+            self.program.terminate()
+        return self.process.wait(HANG_S) == 0
 
     def close(self):
         with self.process, contextlib.suppress(psutil.NoSuchProcess):
@@ -129,5 +139,83 @@ def test_the_program_of_an_earlier_message_keeps_running(desk, broker, start_she
 
     publish(broker, desk, [("2", "a")])
     time_out_handler(desk, broker, handler, lambda: len(runs) == 2)
-    shells[0].program.terminate()  # a shell that was not killed then ends by itself
-    assert shells[0].process.wait(HANG_S) == 0
+    assert shells[0].has_survived()
+
+
+def test_no_program_is_killed_if_those_of_earlier_messages_could_not_be_listed(desk, broker, start_shell, monkeypatch):
+    shells, runs = [], []
+
+    def fail_between_runs(path, *arguments, open=os.open, **options):
+        if len(runs) == 1 and str(path).endswith("/children"):
+            raise OSError(errno.EMFILE, "Too many open files")
+        return open(path, *arguments, **options)
+
+    monkeypatch.setattr(os, "open", fail_between_runs)
+
+    def handler(event, ctx):
+        if not shells:
+            shells.append(start_shell().begin_command())
+        runs.append(event)
+        until(lambda: len(runs) == 1)
+
+    publish(broker, desk, [("2", "a")])
+    time_out_handler(desk, broker, handler, lambda: len(runs) == 2)
+    assert shells[0].has_survived()
+
+
+@pytest.mark.parametrize("timeout", ["during the call", "after the call"])
+def test_the_program_of_a_call_that_has_returned_keeps_running(desk, broker, start_shell, timeout):
+    """The retry gets the stored result, and does not start the program again."""
+    shells, is_waiting, may_return = [], threading.Event(), threading.Event()
+
+    def launch(key):
+        shells.append(start_shell().begin_command())
+        if timeout == "during the call":
+            is_waiting.set()
+            may_return.wait(HANG_S)
+        return True
+
+    def handler(event, ctx):
+        ctx.once("launch", launch, result=bool)
+        is_waiting.set()
+        until(lambda: False)
+
+    time_out_handler(desk, broker, handler, is_waiting.is_set, may_return.set)
+    assert shells[0].has_survived()
+
+
+def test_the_program_of_a_call_that_has_failed_ends(desk, broker, start_shell):
+    shells, is_waiting = [], threading.Event()
+
+    def launch(key):
+        shells.append(start_shell().begin_command())
+        raise TimeoutError
+
+    def handler(event, ctx):
+        with contextlib.suppress(TimeoutError):
+            ctx.once("launch", launch, result=bool, if_unknown="repeat")
+        is_waiting.set()
+        until(lambda: False)
+
+    time_out_handler(desk, broker, handler, is_waiting.is_set)
+    until(shells[0].has_command_ended)
+
+
+def test_a_program_that_cleans_up_after_the_timeout_keeps_running(desk, broker, start_shell):
+    shells, is_waiting = [], threading.Event()
+
+    def handler(event, ctx):
+        try:
+            is_waiting.set()
+            until(lambda: False)
+        finally:
+            shells.append(start_shell().begin_command())
+
+    time_out_handler(desk, broker, handler, is_waiting.is_set)
+    assert shells[0].has_survived()
+
+
+def test_programs_are_listed_while_an_application_has_patched_open(desk):
+    with mock.patch("builtins.open", mock.mock_open(read_data="Dear customer")) as patched:
+        RunPrograms().end_run()
+    assert not patched.called

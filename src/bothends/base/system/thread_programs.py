@@ -7,10 +7,12 @@ import contextlib
 import os
 import signal
 import threading
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 _PROGRAMS_MAX = 10_000
+_READ_SIZE = 4096
 
 
 class Program(NamedTuple):
@@ -36,28 +38,39 @@ class RunPrograms:
 
     def __init__(self) -> None:
         self._thread = f"/proc/self/task/{threading.get_native_id()}"
-        self._earlier = _read_child_ids(self._thread)
-        self._noted: set[Program] = set()
+        self._spared = _read_child_ids(self._thread)
+        """The children of the thread that must not be killed. None if they are unknown, which spares all."""
+        self._noted: dict[int, set[Program]] = {}
+        """Each noted child of the thread, with its descendants."""
         _THREAD.run = self
 
     def note(self, only: int | None = None) -> None:
         """Notes the run's programs, or only the one with this id, and their descendants. The run's thread must be alive."""
-        own = _read_child_ids(self._thread) - self._earlier
-        self._noted.update(_with_descendants(_read_programs(own if only is None else own & {only})))
+        if self._spared is not None:
+            own = (_read_child_ids(self._thread) or set()) - self._spared
+            for child in _read_programs(own if only is None else own & {only}):
+                self._noted.setdefault(child.pid, set()).update(_with_descendants([child]))
+
+    def list_children(self) -> set[int]:
+        return (_read_child_ids(self._thread) or set()).union(self._noted.copy())
+
+    def spare_children(self, *, other_than: set[int]) -> None:
+        """Keeps the programs alive that the thread has started since ``list_children`` returned ``other_than``."""
+        if self._spared is not None:
+            self._spared.update(self.list_children() - other_than)
 
     def kill(self) -> None:
-        self.note()
-        kill_programs(self._noted.copy())
+        """Kills the noted programs. Those that the handler has started later, to clean up, are left to finish."""
+        spared = self._spared or set()
+        kill_programs(set().union(*(programs for pid, programs in self._noted.copy().items() if pid not in spared)))
 
     def end_run(self) -> None:
-        """Makes ``note_descendants`` ignore this thread. Only the run's thread may call it."""
+        """Makes ``get_current_run`` return None. Only the run's thread may call it."""
         _THREAD.run = None
 
 
-def note_descendants(pid: int) -> None:
-    """Notes the descendants of a program that the current thread is about to signal, if this thread's run has started it."""
-    if (run := _THREAD.run) is not None:
-        run.note(pid)
+def get_current_run() -> RunPrograms | None:
+    return _THREAD.run
 
 
 def find_running(programs: set[Program]) -> set[Program]:
@@ -82,16 +95,20 @@ def _with_descendants(programs: list[Program]) -> set[Program]:
             found.add(program)
             with contextlib.suppress(OSError):  # it has ended meanwhile
                 for thread in Path(f"/proc/{program.pid}/task").iterdir():
-                    programs += _read_programs(_read_child_ids(thread))
+                    programs += _read_programs(_read_child_ids(thread) or set())
     return found
 
 
-def _read_child_ids(thread: str | Path) -> set[int]:
+def _read_child_ids(thread: str | Path) -> set[int] | None:
+    """Returns None if the list cannot be read. This avoids ``open``, which an application's tests may have patched."""
     try:
-        with open(f"{thread}/children", "rb", buffering=0) as children:
-            return set(map(int, children.read().split()))
+        descriptor = os.open(f"{thread}/children", os.O_RDONLY)
+        try:
+            return set(map(int, b"".join(iter(partial(os.read, descriptor, _READ_SIZE), b"")).split()))
+        finally:
+            os.close(descriptor)
     except OSError:
-        return set()
+        return None
 
 
 def _read_programs(pids: set[int]) -> list[Program]:

@@ -131,6 +131,7 @@ class RabbitQueueReader(RabbitChannelReceiver):
             raise QueueLost(
                 "the server has cancelled the subscription, or the connection was lost", deleted=self._was_deleted()
             )
+        self._was_paused |= not most
         if not self._stopping and may_begin():
             try:
                 self._check_type_after_pause(most)
@@ -149,9 +150,7 @@ class RabbitQueueReader(RabbitChannelReceiver):
     def _check_type_after_pause(self, wanted: int) -> None:
         """Tests the queue's type again if a pause has delayed the first subscription. Without a subscription, the server does
         not report that the queue was replaced."""
-        if not wanted:
-            self._was_paused = True
-        elif not self._has_started:
+        if wanted and not self._has_started:
             self._has_started = True
             with self._storing_problem():
                 if self._was_paused and self._choose_class() is not type(self):

@@ -27,6 +27,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from bothends.base.system.interrupts import interrupt
+from bothends.base.system.thread_programs import RunPrograms
 from bothends.core.consuming import HandlerStuck, HandlerTimeout
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.verdict import StalledConnectionSide
@@ -70,6 +71,7 @@ class AbandonedThread:
     cause: str
     checked_at_s: float
     messages: Sequence[Delivery] = ()
+    programs: RunPrograms | None = None
     waited_s: float = 0.0
     is_interrupted: bool = False
     is_in_call: bool = False
@@ -84,8 +86,11 @@ class AbandonedThread:
     """The error with which a coroutine handler has ended."""
 
     def interrupt_once(self) -> None:
-        """Interrupts the thread unless that was done before, so that it can clean up."""
+        """Interrupts the thread unless that was done before, so that it can clean up. Its programs are noted first, because the
+        cleanup may end a shell, after which that shell's programs cannot be found."""
         if self.thread_id is not None and not self.is_interrupted:
+            if self.programs is not None and not (self.effects and self.is_in_call):  # not at each check of a long call
+                self.programs.note()
             self.is_interrupted = interrupt(self.thread_id)
 
     def is_awaited(self) -> bool:
@@ -128,11 +133,9 @@ class AbandonedThreadWatcher:
         culprit = timed_out.culprits[0]
         cause = f"the handler ran longer than timeout_s={config.timeout_of(culprit.handler):g}"
         key = culprit.queue if culprit.effects else None
-        late = AbandonedThread(thread_id, key, effects, cause, time.monotonic(), timed_out.culprits)
+        late = AbandonedThread(thread_id, key, effects, cause, time.monotonic(), timed_out.culprits, timed_out.work.programs)
         self.by_slot[slot] = late
         self._host.abandoned_calls[late] = AbandonedThreadCalls(effects, config.worker, config.lease_s)
-        if (programs := timed_out.work.programs) is not None:
-            programs.note()  # the handler's cleanup may end a shell, after which that shell's programs cannot be found
         late.interrupt_once()
         return late
 

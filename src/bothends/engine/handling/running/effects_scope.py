@@ -12,6 +12,7 @@ from typing import Any
 from bothends.base.codecs.call_outputs import CallOutputs
 from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.base.contexts import RUNNING
+from bothends.base.started_work import prepare_to_spare_programs
 from bothends.base.system.served_calls import find_thread_or_task, get_served, replace_served
 from bothends.base.system.thread_inheritance import get_inherited, set_inherited
 from bothends.core.consuming import OutcomeUnknown
@@ -208,8 +209,11 @@ class EffectsHandlerScope(HandlerScope):
         self._running_outputs[id(wanted.outputs)] = wanted.outputs
         self._callers.add(runner := find_thread_or_task())
         served = replace_served(runner, (*get_served(runner), wanted.outputs))
+        spare_programs = prepare_to_spare_programs(wanted.outputs)
         try:
-            return (yield wanted.call)
+            result = yield wanted.call
+            spare_programs()
+            return result
         finally:
             ASKING.set(asking)
             set_inherited(outer)
