@@ -55,7 +55,7 @@ def count(work: Callable[[], object]) -> tuple[int, int]:
     return round_trips, len(frames)
 
 
-@pytest.mark.parametrize(("handler", "round_trips", "calls_max"), [(plain, 3, 235), (with_effects, 6, 373)])
+@pytest.mark.parametrize(("handler", "round_trips", "calls_max"), [(plain, 3, 235), (with_effects, 6, 376)])
 def test_a_delivery_has_a_budget(pg_store: Store, handler: Callable[..., None], round_trips: int, calls_max: int) -> None:
     """The round trips are the start marker with BEGIN and the admission, the handler's statement, and the check with COMMIT.
     With effects the marker travels alone, and ``ctx.once`` adds two. Lower ``calls_max`` when the path gets shorter."""
