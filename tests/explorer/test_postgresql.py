@@ -19,6 +19,7 @@ from bothends.explorer.databases import ScratchDatabase
 from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.simulations import ANOTHER_DAY_S, CheckerSimulation
 from bothends.explorer.world.boundaries import Fault, FaultPointKind
+from bothends.stores.postgresql.connection import limited
 from tests.explorer.planted import Plant, identities, marks, orders, outside
 from tests.explorer.planted.events import ONE, STOCK, TWO, Paid
 
@@ -195,6 +196,24 @@ def test_a_run_repeats_to_the_microsecond_and_counts_on_where_another_would(post
     assert ("noted", 0) in runs[0].given_out
     for table, column in (("noted", 2), ("noted", 3), ("noted", 4), ("copied", 0), ("copied", 3)):
         assert runs[0].rows[table][0][column] != noise.rows[table][0][column], (table, column)
+
+
+def test_a_slow_server_does_not_move_the_simulated_clock(postgresql_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    waits = []
+
+    def after_silence(sending: Any, *arguments: Any) -> Any:
+        def delayed() -> Any:
+            yield psycopg.waiting.Wait.R  # no answer is due yet, so psycopg wakes the generator after a tenth of a second
+            return (yield from sending)
+
+        waits.append(sending)
+        return limited(sending if len(waits) > 3 else delayed(), *arguments)
+
+    with simulation_of(stamping(), postgresql_url, STAMPED, ONE, TWO).opened() as simulation:
+        quick = simulation.run({}).saved_state.rows["noted"]
+        monkeypatch.setattr("bothends.stores.postgresql.connection.limited", after_silence)
+        assert simulation.run({}).saved_state.rows["noted"] == quick
+    assert waits
 
 
 def test_a_number_that_a_rollback_has_used_up_is_no_difference(postgresql_url: str) -> None:

@@ -178,8 +178,9 @@ def limited(
                 silent_since = None
             # psycopg woke the generator although the socket is not ready, so the server is still silent.
             else:
-                silent_since = silent_since or time.monotonic()
-                if (silent_s := time.monotonic() - silent_since) >= _WATCH_AFTER_S:
+                # Reading ``monotonic`` moves the simulated clock of ``bothends check``, so a slow server would change a run.
+                silent_since = silent_since or time.perf_counter()
+                if (silent_s := time.perf_counter() - silent_since) >= _WATCH_AFTER_S:
                     watch_silent_server(pgconn)
                 if may_wait is not None and not may_wait(silent_s):
                     raise NoAnswer(f"the connection was closed after {silent_s:.1f} s without an answer")
