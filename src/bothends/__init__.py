@@ -74,7 +74,7 @@ if TYPE_CHECKING:
     from bothends.service.sagas.saga_context import SagaContext as SagaContext
     from bothends.service.timers import Timers as Timers
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 _MODULES = {
     "base.timers": "AsyncContextTimers ContextTimers TimerOptions TimerSet",
