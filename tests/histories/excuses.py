@@ -30,7 +30,7 @@ class Excuse(Enum):
     SKIPPED = "skipped, and never handled"
     DISCARDED = "Close dead letters without handling their messages."
     DROPPED = "Drop a consumer's backlog of waiting messages."
-    ERASED = "The erased messages are not sent, even by an earlier bothends release."
+    ERASED = "The erased messages are not sent."
     DISMISSED = "To end a report without resending, run `bothends missing dismiss CONSUMER`."
     BEFORE_A_DISMISSAL = "The `verified from` time moves forward past a dismissed manifest"
     NOT_KEPT = "Without that option, bothends is only as durable as your broker."
