@@ -20,6 +20,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+import psutil
 import psycopg
 
 from bench import places
@@ -114,20 +115,15 @@ class Deployment:
             raise SystemExit(f"the audit has failed: {faults}")
 
     def cpu_s(self) -> float:
-        ticks = sum(int(stat[11]) + int(stat[12]) for one in self.workers for stat in _list_processes(one.pid).values())
-        return ticks / os.sysconf("SC_CLK_TCK")
+        times = [psutil.Process(pid).cpu_times() for one in self.workers for pid in _list_processes(one.pid)]
+        return sum(used.user + used.system for used in times)
 
 
-def _list_processes(root: int) -> dict[int, list[str]]:
-    """Returns what the kernel says of a process and its descendants."""
-    stats = {}
-    for path in Path("/proc").glob("[0-9]*/stat"):
-        with suppress(FileNotFoundError, ProcessLookupError):
-            stats[int(path.parent.name)] = path.read_text().rpartition(")")[2].split()
-    family = [root]
-    for parent in family:
-        family += [pid for pid, stat in stats.items() if int(stat[1]) == parent]
-    return {pid: stats.get(pid, []) for pid in family}
+def _list_processes(root: int) -> list[int]:
+    """Returns the ids of a process and its descendants."""
+    with suppress(psutil.NoSuchProcess):
+        return [root, *(child.pid for child in psutil.Process(root).children(recursive=True))]
+    return []
 
 
 @contextmanager

@@ -14,28 +14,26 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+import psutil
 import psycopg
 
 from bench.peers.peer import Unavailable
+from bothends.base.system.processes import read_stat
 
 __all__ = ["Group", "Servers", "group"]
 
-_TICKS = os.sysconf("SC_CLK_TCK")
 _STOP_S = 15.0
 _TAIL, _SAID_MAX = 6, 600
 
 
-def _stats() -> Iterator[tuple[int, list[str]]]:
-    """Of each process: its id, and the fields of /proc/PID/stat from the state on."""
-    for entry in os.listdir("/proc"):
-        if entry.isdigit():
-            with contextlib.suppress(OSError):
-                yield int(entry), Path(f"/proc/{entry}/stat").read_text().rpartition(")")[2].split()
-
-
-def _seconds(fields: Sequence[str], *, waited_for: bool = True) -> float:
-    """utime and stime; with ``waited_for`` also those of children that have ended."""
-    return sum(int(value) for value in fields[11 : 15 if waited_for else 13]) / _TICKS
+def _seconds(processes: Iterable[psutil.Process], *, waited_for: bool = True) -> float:
+    """User and system time; with ``waited_for`` also that of children that have ended."""
+    seconds = 0.0
+    for process in processes:
+        with contextlib.suppress(psutil.NoSuchProcess):
+            used = process.cpu_times()
+            seconds += used.user + used.system + (used.children_user + used.children_system if waited_for else 0)
+    return seconds
 
 
 class Group:
@@ -55,18 +53,24 @@ class Group:
         told = [line for line in lines if line and not line.startswith(("at ", "... ", "File "))]
         return " / ".join(told[-_TAIL:])[-_SAID_MAX:]
 
-    def _members(self) -> Iterator[tuple[int, list[str]]]:
-        return ((pid, fields) for pid, fields in _stats() if int(fields[2]) == self.process.pid)
+    def _members(self) -> Iterator[psutil.Process]:
+        for process in psutil.process_iter():
+            with contextlib.suppress(ProcessLookupError):
+                if os.getpgid(process.pid) == self.process.pid:
+                    yield process
+
+    def has_ended(self) -> bool:
+        return all((stat := read_stat(member.pid)) is None or stat.state in "ZX" for member in self._members())
 
     def cpu_s(self) -> float:
-        return sum(_seconds(fields) for _, fields in self._members())
+        return _seconds(self._members())
 
     def peak_mb(self) -> float:
         """The most that each process has ever had resident, added up."""
         kilobytes = 0
-        for pid, _ in self._members():
+        for member in self._members():
             with contextlib.suppress(OSError):
-                for line in Path(f"/proc/{pid}/status").read_text().splitlines():
+                for line in Path(f"/proc/{member.pid}/status").read_text().splitlines():
                     if line.startswith("VmHWM:"):
                         kilobytes += int(line.split()[1])
         return kilobytes / 1024
@@ -80,7 +84,7 @@ class Group:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self.process.pid, signal.SIGKILL)
         deadline, pause = time.monotonic() + _STOP_S, threading.Event()
-        while any(fields[0] not in "ZX" for _, fields in self._members()) and time.monotonic() < deadline:
+        while not self.has_ended() and time.monotonic() < deadline:
             pause.wait(0.01)  # nobody can wait for the children of another process
 
 
@@ -113,21 +117,20 @@ class Servers:
 
     def __init__(self, connection: psycopg.Connection[Any], kafka: str) -> None:
         backend = connection.info.backend_pid
-        found = {pid: fields for pid, fields in _stats() if pid == backend}
-        self._postmaster = int(found[backend][1]) if backend in found and _name(backend) == "postgres" else 0
+        stat = read_stat(backend)
+        self._postmaster = stat.parent if stat is not None and _name(backend) == "postgres" else 0
         self._kafka = _listener(urlsplit(f"//{kafka}").port or 0)
 
     def cpu_s(self) -> tuple[float, float]:
         """Of PostgreSQL with all its backends, and of Kafka."""
-        database = broker = 0.0
-        for pid, fields in _stats():
-            if self._postmaster and pid == self._postmaster:
-                database += _seconds(fields)  # backends that have ended
-            elif self._postmaster and int(fields[1]) == self._postmaster:
-                database += _seconds(fields, waited_for=False)
-            elif pid == self._kafka:
-                broker += _seconds(fields)
-        return database, broker
+        postmaster, kafka = _process(self._postmaster), _process(self._kafka)
+        backends = [backend for process in postmaster for backend in process.children()]
+        return _seconds(postmaster) + _seconds(backends, waited_for=False), _seconds(kafka)
+
+
+def _process(pid: int) -> list[psutil.Process]:
+    """The process with this id, or nothing if the id is 0 or the process has ended."""
+    return [process for process in psutil.process_iter() if pid and process.pid == pid]
 
 
 def _name(pid: int) -> str:

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from types import MappingProxyType
 
+from bothends.base.system.processes import read_stat
 from bothends.demo.processes import children_of
 from bothends.demo.proxies import TcpAddress
 from tests.acceptance.ground import ROOT
@@ -112,7 +113,4 @@ def servers() -> Iterator[Path]:
 
 
 def _lives(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except OSError:
-        return False
+    return (stat := read_stat(pid)) is not None and stat.state != "Z"

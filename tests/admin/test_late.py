@@ -207,7 +207,7 @@ def test_a_deadline_counts_at_the_broker_too_unless_it_is_invalid(scene):
     assert scene.watch.look(scene.read()).warnings == []
     scene.handle(1, per_s=1)
     [warning] = scene.watch.look(scene.read()).warnings
-    assert warning.what == f"a message has waited 100 s in {TOPIC}, and its deadline is 120 s"
+    assert warning.what == f"a message has waited 100 s in {TOPIC}, and its deadline is 2 min"
 
 
 @pytest.mark.parametrize(("arriving", "drain_s"), [(60, None), (10, (350, 600)), (0, (200, 230))])

@@ -164,7 +164,7 @@ def test_a_group_is_measured_and_ended_as_a_whole(tmp_path: Path) -> None:
         assert running.cpu_s() >= 0.3 - 2 * tick_s  # of two processes, each told in whole ticks
         assert running.peak_mb() > 10
         assert len(list(running._members())) == 2
-    until(lambda: all(fields[0] == "Z" for _, fields in running._members()))
+    until(running.has_ended)
 
 
 def test_a_relay_that_ends_is_told_with_its_log(tmp_path: Path) -> None:

@@ -5,7 +5,6 @@ import re
 import pytest
 
 from bothends.core.display import CappedCount, amount
-from bothends.web.formats import amount as page_amount
 from bothends.web.formats import number
 
 ROWS = "with recursive n (i) as (select :first union all select i + 1 from n where i < :last) insert into {s}."
@@ -105,7 +104,7 @@ def test_a_list_that_is_cut_says_so(bothends, shelf, line):
 
 def test_a_sum_with_a_count_that_has_stopped_is_not_exact_either():
     total = sum([1, CappedCount(10_000), 2])
-    assert (total, amount(total, "key"), page_amount(total, "key"), number(total)) == (
+    assert (total, amount(total, "key"), amount(total, "key", grouped=True), number(total)) == (
         10_003,
         "10003+ keys",
         "10,003+ keys",

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from bothends.base.system.processes import read_stat
 from bothends.demo.processes import children_of
 from bothends.runtime.supervisor import IMPATIENT_S, SHORT_LIFE_S, SPARE_AFTER_S
 from tests.waiting import HANG_S, freeze, until
@@ -122,10 +123,7 @@ def family(tmp_path: Path) -> Iterator[Family]:
 
 
 def exists(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except FileNotFoundError, ProcessLookupError:
-        return False
+    return (stat := read_stat(pid)) is not None and stat.state != "Z"
 
 
 def lives_on(pid: int) -> bool:

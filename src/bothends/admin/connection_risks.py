@@ -11,6 +11,7 @@ from bothends.core.connection_loans import (
     ConnectionLoanCountLimits,
     budget,
 )
+from bothends.core.display import amount
 from bothends.core.risks import ConfigurationRisk
 from bothends.service import Consumer
 from bothends.stores.connection import is_pooled
@@ -84,7 +85,7 @@ def _limit_risks(database: AdminDatabase, consumers: Sequence[Consumer], setting
     yield ConfigurationRisk(
         "warning",
         "connections",
-        f"{processes} worker {'process' if processes == 1 else 'processes'} may need {need} connections ({wanted} for handlers"
+        f"{amount(processes, 'worker process', 'worker processes')} may need {need} connections ({wanted} for handlers"
         f"{callbacks} and {OTHER_CONNECTIONS} others in each), and the {limited_by}'s limit is {limit.least:g}, so "
         + ("handlers get fewer connections" if has_spare_capacity else f"other clients can be refused{lost}"),
         _CONNECTION_LIMIT_FIXES[limited_by] + (f", or set `connections` to at most {max_setting}" if max_setting > 0 else ""),

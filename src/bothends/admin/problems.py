@@ -14,7 +14,7 @@ from bothends.admin.problem_kinds import ProblemKind, kind_of, kind_of_warning
 from bothends.admin.status_types import AppStatus, ConsumerStatus, MuteWithProblems
 from bothends.admin.troubles import as_finding
 from bothends.base.config.settings import Settings
-from bothends.core.display import amount
+from bothends.core.display import amount, duration
 from bothends.service.application import LoadedApplication
 from bothends.stores.troubles import HealthProblem
 from bothends.telemetry.metrics import Values
@@ -170,7 +170,7 @@ def _of_dead_letters(consumer: ConsumerStatus, settings: Settings) -> Iterator[H
     """Yields the alerts about dead letters that are not on hold: one if the oldest is too old, and one for each cause."""
     for finding in health.dead_letters(consumer["consumer"], consumer):
         if (age_s := finding.since_s or 0) >= settings.alert_dead_age_s:
-            what = f"{finding.what}, the oldest {age_s / 60:.0f} min old"
+            what = f"{finding.what}, the oldest {duration(age_s)} old"
             old = [cause["fingerprint"] for cause in consumer["causes"] if cause["oldest_age_s"] >= settings.alert_dead_age_s]
             yield finding._replace(
                 kind="old_dead_letter", what=what, parts=tuple(part for part in finding.parts if part in old)

@@ -13,22 +13,21 @@ from typing import NamedTuple
 
 from bothends.admin import resets
 from bothends.admin.console import AdminDatabase
+from bothends.admin.consumer_reader import reader_of
 from bothends.admin.replay_losses import Name, find_gone
 from bothends.admin.resets import OffsetResetPreview, PartitionOffsetChange
 from bothends.brokers.contract import Broker, KeepsUnreadRecords, StartAt
 from bothends.core import consequences
 from bothends.core.display import amount
 from bothends.core.times import rfc3339
-from bothends.engine.handling.transactions.delivery import Delivery, read_envelope
+from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.repairs.audit import AuditActor, audit
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.engine.repairs.topic_records import has_unread, pages
 from bothends.errors import ConfigError
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
-from bothends.service.first_release import as_carried
 from bothends.stores import coverage
-from bothends.stores.carried_over import carried
 from bothends.stores.consumers import StoredConsumer
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_rows, purge_rows, replay_rows
@@ -116,8 +115,8 @@ class ConsumerReplay:
         self._admin = database.store.admin
         self._broker = broker
         self._consumer = consumer
-        self._note = database.ask(carried(self._admin, consumer))
-        self._declared = as_carried(declared, self._note)
+        self._reader = database.ask(reader_of(self._admin, declared, consumer))
+        self._declared = self._reader.consumer
         self._start = to
         self._since = to.at if isinstance(to.at, datetime) else None
         self._to = "earliest" if self._since is None else self._since.astimezone(UTC).isoformat().replace("+00:00", "Z")
@@ -307,8 +306,7 @@ class ConsumerReplay:
                 yield _ReplayedPage(deliveries, handled, runnable)
 
     def _decode(self, records: list[Record]) -> list[Delivery]:
-        note = self._note
-        return [read_envelope(self._declared, note.as_then(record) if note else record) for record in records]
+        return [self._reader.envelope(record) for record in records]
 
     def _is_older(self, delivery: Delivery, earlier: set[Name]) -> bool:
         """Returns whether the record is a copy of an event from before the start, of which ``earlier`` has the latest."""

@@ -8,6 +8,7 @@ from functools import partial
 from typing import NamedTuple
 
 from bothends.admin.console import AdminDatabase
+from bothends.admin.consumer_reader import ConsumerReader, reader_of
 from bothends.admin.topics import has_manifests
 from bothends.base.codecs import resent
 from bothends.base.codecs.cloudevents import from_record
@@ -19,9 +20,7 @@ from bothends.engine.repairs.topic_records import pages
 from bothends.errors import ConfigError, Undecodable
 from bothends.message import Message, Record, RecordPosition
 from bothends.service import Consumer
-from bothends.service.first_release import as_carried
 from bothends.stores import Store, coverage
-from bothends.stores.carried_over import carried
 from bothends.stores.consumers import StoredConsumer
 from bothends.stores.coverage import verify_from_now
 from bothends.stores.steps import Steps
@@ -127,8 +126,7 @@ def effect(
     admin = database.store.admin
     counts = Counter[str]()
     looked_at = 0
-    note = database.ask(carried(admin, consumer))
-    declared = declared and as_carried(declared, note)
+    reader = None if declared is None else database.ask(reader_of(admin, declared, consumer))
     forgotten_until = database.ask(coverage.answered(admin, consumer.id)).purged_until
     if declared is not None and not declared.inbox:
         forgotten_until = database.ask(coverage.last_read(admin, consumer.id))
@@ -143,7 +141,7 @@ def effect(
             if looked_at >= LOOKED_AT_MAX:
                 return OffsetResetPreview(whole=False, **counts)
             looked_at += len(page)
-            messages = [_message(declared, record if note is None else note.as_then(record)) for record in page]
+            messages = [_message(reader, record) for record in page]
             names = [None if message is None else (message.source, message.id) for message in messages]
             known = database.ask(database.store.inbox.known(consumer.id, [name for name in names if name is not None]))
             new = [(record, message) for record, message, name in zip(page, messages, names, strict=True) if name not in known]
@@ -161,11 +159,10 @@ def effect(
     return OffsetResetPreview(whole=True, **counts)
 
 
-def _message(declared: Consumer | None, record: Record) -> Message | None:
+def _message(reader: ConsumerReader | None, record: Record) -> Message | None:
     """Returns the message as the consumer reads it, or None if the record cannot be decoded."""
     try:
-        format = declared.format if declared is not None else None
-        return from_record(record) if format is None else format.message(record)
+        return from_record(record) if reader is None else reader.message(record)
     except Undecodable:
         return None
 

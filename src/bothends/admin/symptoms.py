@@ -10,7 +10,7 @@ from bothends.admin.status_types import CeleryStatus, CeleryTaskStatus, Consumer
 from bothends.admin.waits import share_of_deadline
 from bothends.base.config.settings import Settings
 from bothends.core.command_texts import argument
-from bothends.core.display import amount, at_least, capped_names, rounded
+from bothends.core.display import amount, at_least, capped_names, duration, plural, rounded
 from bothends.core.message_names import NAME_MAX
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.contract import AdminSteps
@@ -83,8 +83,8 @@ def failing(consumer: ConsumerNumbers) -> list[HealthProblem]:
     worst, name = types[0], argument(consumer["consumer"])
     others = f", as well as messages of {amount(len(types) - 1, 'other type')}" if types[1:] else ""
     what = (
-        f"{amount(worst['messages'], 'message')} of {worst['name']} {'keeps' if worst['messages'] == 1 else 'keep'} failing"
-        f"{others}, for up to {_minutes(worst['oldest_age_s'])}: {worst['error'][:_ERROR_MAX]}"
+        f"{amount(worst['messages'], 'message')} of {worst['name']} {plural(worst['messages'], 'keeps', 'keep')} failing"
+        f"{others}, for up to {duration(worst['oldest_age_s'])}: {worst['error'][:_ERROR_MAX]}"
     )
     fix = (
         f"`bothends keys list --group fingerprint --consumer {name}` shows the errors; once the cause is fixed, "
@@ -104,14 +104,14 @@ def late(consumer: ConsumerStatus, settings: Settings, history: StatusHistory) -
         return []
     urgent, longest = max(consumer["waits"], key=share_of_deadline), consumer["waits"][0]
     if share_of_deadline(urgent) >= DEADLINE_SHARE:
-        wait, why = urgent, f"its deadline is {_minutes(urgent['deadline_s'] or 0.0)}"
+        wait, why = urgent, f"its deadline is {duration(urgent['deadline_s'] or 0.0)}"
     elif longest["age_s"] > (consumer["alert_late_s"] or settings.alert_drain_s) and _stays(consumer, longest, history):
         count = backlog(consumer)
         wait, why = longest, f"the backlog {f'of {count} ' if count else ''}is not shrinking"
     else:
         return []
     place, fix = describe_wait(consumer, wait)
-    return [HealthProblem("late", f"a message has waited {_minutes(wait['age_s'])} {place}, and {why}", fix, wait["age_s"])]
+    return [HealthProblem("late", f"a message has waited {duration(wait['age_s'])} {place}, and {why}", fix, wait["age_s"])]
 
 
 def late_celery_calls(celery: CeleryStatus, settings: Settings) -> list[HealthProblem]:
@@ -136,7 +136,7 @@ def _task_and_queue(task: CeleryTaskStatus) -> str:
 
 
 def _describe_late_call(task: CeleryTaskStatus) -> tuple[str, str]:
-    time = _minutes(delay_s(task))
+    time = duration(delay_s(task))
     if delay_s(task) == task["lapsed_s"]:
         fix = "check that `bothends relay` runs with the Celery application, and read its log output"
         return f"lost its worker {time} ago, and no relay has sent it again or made it a dead letter", fix
@@ -184,7 +184,3 @@ def describe_wait(consumer: ConsumerStatus, wait: Wait) -> tuple[str, str]:
 def advice_for_slow(consumer: ConsumerStatus) -> str:
     running = f"bothends running --consumer {argument(consumer['consumer'])}"
     return f"start more workers, or find out why the handlers are slow: `{running}` shows their calls"
-
-
-def _minutes(seconds: float) -> str:
-    return f"{seconds:.0f} s" if seconds < 180 else f"{seconds / 60:.0f} min" if seconds < 10_800 else f"{seconds / 3600:.0f} h"

@@ -11,6 +11,7 @@ from datetime import datetime
 from typing import Any, NamedTuple
 
 from bothends.admin.console import AdminSession
+from bothends.admin.consumer_reader import reader_of
 from bothends.admin.topics import readable
 from bothends.base.codecs.cloudevents import from_record
 from bothends.core.display import as_text, shown
@@ -21,8 +22,7 @@ from bothends.engine.repairs.topic_records import newest as newest_records
 from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.message import Message, Record
 from bothends.service import Consumer, Service
-from bothends.service.first_release import as_carried
-from bothends.stores.carried_over import carried, carried_to_show
+from bothends.stores.carried_over import carried_to_show
 from bothends.stores.consumers import StoredConsumer, recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import dead_letter_rows, key_rows
@@ -202,13 +202,10 @@ def _read_log(
 
 
 def _decoder(console: AdminSession, consumer: Consumer) -> Callable[[Record], Message]:
-    """Returns a function that decodes a record as ``consumer`` does. The consumer must have a ``format``."""
+    """Returns a function that decodes a record as ``consumer`` does."""
     database = console.database(consumer.service)
     row = console.recorded(consumer.service, *console.names(consumer))
-    note = row and database.ask(carried(database.store.admin, row))
-    format = as_carried(consumer, note).format
-    assert format is not None
-    return format.message if note is None else lambda record: format.message(note.as_then(record))
+    return database.ask(reader_of(database.store.admin, consumer, row)).message
 
 
 def in_order(entries: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:

@@ -1,8 +1,8 @@
 """Prints the part of ``status`` about Celery's calls and workers."""
 
 from bothends.admin.status_types import CeleryStatus
-from bothends.cli.output import duration, say, table
-from bothends.core.display import amount
+from bothends.cli.output import say, table
+from bothends.core.display import amount, duration
 
 _TASKS_SHOWN, _WORKERS_SHOWN = 20, 10
 _QUEUES_MAX = 200

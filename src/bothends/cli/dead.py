@@ -27,7 +27,6 @@ from bothends.cli.output import (
     ask,
     columns_for_rows,
     copyable,
-    duration,
     echo,
     note,
     note_cut,
@@ -36,7 +35,7 @@ from bothends.cli.output import (
     table,
 )
 from bothends.compat import json_fields
-from bothends.core.display import amount, describe_dead_letters
+from bothends.core.display import amount, describe_dead_letters, duration
 from bothends.engine.repairs import redrive_jobs
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.dead_letters import DeadLetterFilter, discard, edit

@@ -6,8 +6,8 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Any
 
-from bothends.cli.output import duration, paint, width
-from bothends.core.display import FRAME, LIBRARY, amount, indented, users_line
+from bothends.cli.output import paint, width
+from bothends.core.display import FRAME, LIBRARY, amount, duration, indented, users_line
 from bothends.core.on_dead import last_report
 from bothends.errors import hint
 

@@ -10,9 +10,9 @@ from bothends.admin.console import console
 from bothends.admin.doctor import examine
 from bothends.base.config.settings import EXAMPLES, seconds_of
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
-from bothends.cli.output import CliUsageError, as_json, copyable, duration, paint, say
+from bothends.cli.output import CliUsageError, as_json, copyable, paint, say
 from bothends.core.capacity import drain_s
-from bothends.core.display import amount, size
+from bothends.core.display import amount, duration, size
 from bothends.features.lost_events.advice import advise
 
 _COLOURS = {"error": "red", "warning": "yellow", "unknown": "blue"}

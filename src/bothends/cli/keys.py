@@ -16,8 +16,8 @@ from bothends.cli import retries
 from bothends.cli.bodies import check_readable, read_body
 from bothends.cli.dead import ConsumerOption, Limit, OutboxOption
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
-from bothends.cli.output import CliUsageError, as_json, ask, columns_for_rows, duration, fields, note, note_cut, say, table
-from bothends.core.display import parse
+from bothends.cli.output import CliUsageError, as_json, ask, columns_for_rows, fields, note, note_cut, say, table
+from bothends.core.display import duration, parse
 from bothends.stores.operations.retry_rows import ALL, RetryingKeySelection
 from bothends.stores.steps import Steps
 

@@ -9,8 +9,8 @@ import typer
 from bothends.admin.console import actor, console
 from bothends.admin.status_types import LimitStatus, LimitWait
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
-from bothends.cli.output import as_json, ask, duration, say, table
-from bothends.core.display import amount
+from bothends.cli.output import as_json, ask, say, table
+from bothends.core.display import amount, duration
 from bothends.core.limits import RateAndConcurrencyBounds
 from bothends.features.limits import operations
 

@@ -193,16 +193,6 @@ def fields(values: Mapping[str, Any]) -> None:
             echo(f"{name.replace('_', ' ').ljust(width)}  {value}")
 
 
-def duration(seconds: float | None) -> str | None:
-    """Formats a duration: ``1.5 s``, ``4 min``, ``3 h``, ``2 d``."""
-    if seconds is None:
-        return None
-    for unit, length in (("d", 86_400.0), ("h", 3_600.0), ("min", 60.0)):
-        if seconds >= 2 * length:
-            return f"{seconds / length:.0f} {unit}"
-    return f"{seconds:.1f} s" if seconds < 10 else f"{seconds:.0f} s"
-
-
 def ask(question: str, yes: bool) -> None:
     """Asks for confirmation, and exits with status 1 if the answer is no. Without a terminal, ``--yes`` is required."""
     if yes:

@@ -5,8 +5,8 @@ from collections.abc import Iterator, Sequence
 from bothends.admin import retries
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.retries import RetryingGroup
-from bothends.cli.output import as_json, ask, duration, note, note_cut, say, table
-from bothends.core.display import amount, at_least
+from bothends.cli.output import as_json, ask, note, note_cut, say, table
+from bothends.core.display import amount, at_least, duration
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.errors import OperatorTargetNotFound
 from bothends.stores.operations.retry_rows import RetryingKeySelection

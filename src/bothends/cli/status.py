@@ -21,10 +21,10 @@ from bothends.cli.celery_status import print_celery
 from bothends.cli.dead import ConsumerOption, Limit
 from bothends.cli.limits import describe_wait
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
-from bothends.cli.output import app_options, as_json, copyable, duration, echo, note, say, table
+from bothends.cli.output import app_options, as_json, copyable, echo, note, say, table
 from bothends.compat import json_fields
 from bothends.core import consequences
-from bothends.core.display import amount, size
+from bothends.core.display import amount, duration, size
 from bothends.core.sources import POLLING_IS_NORMAL, is_normal_reason, shown_reason
 from bothends.features.outages.status_hooks import describe_outage
 from bothends.features.wiring import status_hooks

@@ -10,8 +10,8 @@ import typer
 from bothends.admin.console import AdminDatabase, AdminSession, actor, console
 from bothends.cli.dead import Limit
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
-from bothends.cli.output import CliUsageError, as_json, ask, copyable, duration, echo, fields, note, progress, table
-from bothends.core.display import as_text, indented, parse, shown
+from bothends.cli.output import CliUsageError, as_json, ask, copyable, echo, fields, note, progress, table
+from bothends.core.display import as_text, duration, indented, parse, shown
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.errors import OperatorTargetNotFound
 from bothends.features.timers import scheduled, scheduled_actions

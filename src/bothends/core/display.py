@@ -1,4 +1,4 @@
-"""Formats counts, sizes, keys and JSON for people, and parses keys that people type.
+"""Formats counts, durations, sizes, keys and JSON for people, and parses keys that people type.
 
 Counts that have stopped at a limit are marked, so that no text, page or JSON shows them as exact. Control characters in text
 from messages are escaped, so that the text cannot control a terminal.
@@ -28,9 +28,28 @@ _ACTIVE = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud8
 encoded."""
 
 
-def amount(count: int, one: str, many: str | None = None) -> str:
-    """Formats a count with its noun: ``1 relay``, ``2 relays``. ``many`` is the plural, if it is not ``one`` with an s."""
-    return f"{count} {one if count == 1 else many or f'{one}s'}"
+def plural(count: int, one: str, many: str | None = None) -> str:
+    """Returns the form of a word that agrees with ``count``. ``many`` is the plural, if it is not ``one`` with an s."""
+    return one if count == 1 else many or f"{one}s"
+
+
+def amount(count: int, one: str, many: str | None = None, *, grouped: bool = False) -> str:
+    """Formats a count with its noun: ``1 relay``, ``2 relays``. ``grouped`` separates the thousands with commas."""
+    return f"{count:{',' if grouped else ''}} {plural(count, one, many)}"
+
+
+@overload
+def duration(seconds: float, *, tenths: bool = True, days: str = "d") -> str: ...
+@overload
+def duration(seconds: None) -> None: ...
+def duration(seconds: float | None, *, tenths: bool = True, days: str = "d") -> str | None:
+    """Rounds a duration to the largest unit that it contains twice: ``1.5 s``, ``90 s``, ``4 min``, ``3 h``, ``2 d``."""
+    if seconds is None:
+        return None
+    for unit, length in ((days, 86_400), ("h", 3_600), ("min", 60)):
+        if seconds >= 2 * length:
+            return f"{seconds / length:,.0f} {unit}"
+    return f"{seconds:.1f} s" if tenths and seconds < 10 else f"{seconds:.0f} s"
 
 
 def describe_dead_letters(count: int, consumers: Iterable[str]) -> str:

@@ -20,6 +20,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from bothends.base.system.processes import read_all_stats
+
 STOP_S = 30.0
 OUTCOMES = ("processed", "duplicate", "conflict", "parked", "dead", "ignored")
 RESTARTS_MAX = 20
@@ -61,16 +63,7 @@ def start_self_killing_process(module: str, argument: str, environ: Mapping[str,
 
 def children_of(pid: int) -> list[int]:
     """Returns the child processes of ``pid``, from /proc. Empty on systems without it."""
-    children: list[int] = []
-    if not os.path.isdir("/proc/self"):
-        return children
-    for entry in os.scandir("/proc"):
-        if entry.name.isdecimal():
-            with contextlib.suppress(OSError, ValueError, IndexError):
-                fields = Path(entry.path, "stat").read_text().rpartition(")")[2].split()
-                if int(fields[1]) == pid and fields[0] != "Z":
-                    children.append(int(entry.name))
-    return children
+    return [child for child, stat in (read_all_stats() or {}).items() if stat.parent == pid and stat.state != "Z"]
 
 
 @dataclass(frozen=True)

@@ -10,18 +10,11 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-from pathlib import Path
 from subprocess import Popen
-from typing import NamedTuple
+
+from bothends.base.system.processes import ProcessStat, read_all_stats
 
 _ROUNDS_MAX = 100
-
-
-class _ProcessEntry(NamedTuple):
-    parent: int
-    session: int
-    started: int
-    """With the process id, this identifies the process, because ids are reused."""
 
 
 class StartedPrograms:
@@ -33,11 +26,11 @@ class StartedPrograms:
 
     def remember(self) -> None:
         """Notes the programs that run now, so that ``kill`` also finds those in other sessions after the process has ended."""
-        self._known = self._find(_read_processes() or {})
+        self._known = self._find(read_all_stats() or {})
 
     def kill(self) -> None:
         """Kills the process, if it still runs, and its programs. Without /proc, this reaches only its process group."""
-        if (processes := _read_processes()) is None:
+        if (processes := read_all_stats()) is None:
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.killpg(self._process.pid, signal.SIGKILL)
             return
@@ -49,10 +42,10 @@ class StartedPrograms:
                 break
             _send(self._known - stopped, signal.SIGSTOP)
             stopped |= self._known
-            processes = _read_processes() or {}
+            processes = read_all_stats() or {}
         _send(self._known, signal.SIGKILL)
 
-    def _find(self, processes: dict[int, _ProcessEntry]) -> set[tuple[int, int]]:
+    def _find(self, processes: dict[int, ProcessStat]) -> set[tuple[int, int]]:
         """Returns the id and start time of the process and of each of its programs."""
         sessions = {entry.session for pid, entry in processes.items() if (pid, entry.started) in self._known}
         # An id is not reused while a session has it. So if another process has this id now, the session has ended.
@@ -70,19 +63,3 @@ def _send(programs: set[tuple[int, int]], number: int) -> None:
     for pid, _ in sorted(programs, key=lambda program: program[::-1]):  # parents first
         with contextlib.suppress(ProcessLookupError, PermissionError):  # it has ended, or runs as another user
             os.kill(pid, number)
-
-
-def _read_processes() -> dict[int, _ProcessEntry] | None:
-    """Returns all visible processes by id. Returns None if /proc is missing, or shows the ids of another namespace."""
-    try:
-        if os.readlink("/proc/self") != str(os.getpid()):
-            return None
-        pids = [int(name) for name in os.listdir("/proc") if name.isdigit()]
-    except OSError:
-        return None
-    processes = {}
-    for pid in pids:
-        with contextlib.suppress(OSError, IndexError):  # it has ended meanwhile
-            fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
-            processes[pid] = _ProcessEntry(int(fields[1]), int(fields[3]), int(fields[19]))
-    return processes

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from bothends.base.config.urls import mask
 from bothends.core import consequences
+from bothends.core.display import amount
 from bothends.core.error_texts import describe_error
 from bothends.core.times import unix_of
 from bothends.errors import BothendsError, ConfigError, PositionLost, PublishError
@@ -106,8 +107,8 @@ def unreadable(texts: SqlBuilder) -> Steps[list[HealthProblem]]:
                 names.append(name)
     if not names:
         return []
-    rows, first = ("1 row", "") if len(names) == 1 else (f"{len(names)} rows", "the first is ")
-    message = f"{rows} of the table meta cannot be read: {first}{names[0]!r}"
+    first = "" if len(names) == 1 else "the first is "
+    message = f"{amount(len(names), 'row')} of the table meta cannot be read: {first}{names[0]!r}"
     return [HealthProblem("row_unreadable", message, meta.UNREADABLE_ROW_FIX)]
 
 

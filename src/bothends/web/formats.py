@@ -12,7 +12,7 @@ import re
 import zlib
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
-from functools import cache
+from functools import cache, partial
 from importlib.resources import files
 from itertools import groupby
 from textwrap import wrap
@@ -25,7 +25,7 @@ from bothends.admin import story_lines
 from bothends.base.config.settings import DECLARED
 from bothends.core import consequences
 from bothends.core.command_texts import argument, code_apart
-from bothends.core.display import escape_for_terminal, size
+from bothends.core.display import amount, duration, escape_for_terminal, plural, size
 from bothends.core.sources import is_normal_reason, shown_reason
 from bothends.errors import hint
 from bothends.web.consumer_states import is_alerting, split_by_trouble, state_of
@@ -110,8 +110,9 @@ def _templates() -> jinja2.Environment:
     )
     environment.filters.update(
         number=number,
-        amount=amount,
-        duration=duration,
+        plural=plural,
+        amount=partial(amount, grouped=True),
+        duration=_duration,
         age_s=age_s,
         moment=moment,
         sentence=sentence,
@@ -149,17 +150,9 @@ def number(value: float | None) -> str:
     return f"{value:,.0f}" if abs(value) >= 10 else f"{value:.2g}"
 
 
-def amount(count: int, one: str, many: str | None = None) -> str:
-    return f"{count:,} {one if count == 1 else many or f'{one}s'}"
-
-
-def duration(seconds: float | None) -> str:
-    if seconds is None:
-        return "–"
-    for unit, length in (("days", 86_400), ("h", 3_600), ("min", 60)):
-        if seconds >= 2 * length:
-            return f"{seconds / length:,.0f}\u00a0{unit}"
-    return f"{max(0, seconds):.0f}\u00a0s"
+def _duration(seconds: float | None) -> str:
+    """Formats a duration so that it stays on one line."""
+    return "–" if seconds is None else duration(max(0, seconds), tenths=False, days="days").replace(" ", "\u00a0")
 
 
 def _time(text: str | None) -> datetime | None:
@@ -184,7 +177,7 @@ def sentence(text: str) -> list[str]:
     """Prepares a command-line message for a page: capitalises it, and splits it at its backticks, so that every second part is
     code. Large numbers of seconds are converted to minutes, hours or days."""
     parts = code_apart(re.sub(r"^[a-z]+ ", lambda match: match[0].capitalize(), hint(text)))
-    parts[::2] = [re.sub(r"\b(\d{3,12}) s\b", lambda match: duration(int(match[1])), part) for part in parts[::2]]
+    parts[::2] = [re.sub(r"\b(\d{3,12}) s\b", lambda match: _duration(int(match[1])), part) for part in parts[::2]]
     return parts
 
 

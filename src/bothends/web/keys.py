@@ -8,7 +8,7 @@ from msgspec import Meta
 from bothends.admin import keys as admin_keys
 from bothends.admin import retries
 from bothends.admin.retries import RetryingGroup
-from bothends.core.display import amount
+from bothends.core.display import amount, plural
 from bothends.engine.repairs.errors import OperatorTargetNotFound
 from bothends.stores.operations import audit_log
 from bothends.stores.operations.retry_rows import RetryingKeySelection
@@ -82,5 +82,5 @@ def retry_keys(visit: DashboardRequestContext, asked: RetryAll) -> OperatorActio
     if count is None:
         said = f"Messages of {name} were retried since you loaded the page, possibly because you submitted twice."
         return OperatorActionResult(f"{said} This request changed nothing.", "/keys", False)
-    said = f"{amount(count, 'message')} of {name} {'is' if count == 1 else 'are'} due now."
+    said = f"{amount(count, 'message')} of {name} {plural(count, 'is', 'are')} due now."
     return OperatorActionResult(said if count else "None of these messages is waiting for a later retry.", "/keys", count > 0)

@@ -22,11 +22,44 @@ from collections.abc import Collection, Iterable
 from functools import cache, lru_cache
 from pathlib import Path
 from subprocess import Popen
+from typing import NamedTuple
 
 _HOST_MAX = 40
 _ASK_S = 5.0
 _PR_GET_CHILD_SUBREAPER = 37
 _AT_ONCE_MAX = 1_000
+
+
+class ProcessStat(NamedTuple):
+    """The fields of ``/proc/PID/stat`` that bothends uses."""
+
+    state: str
+    """A letter, such as ``T`` for a stopped process, or ``Z`` for one that has ended and only waits for its parent."""
+    parent: int
+    session: int
+    started: int
+    """Clock ticks since the boot. With the process id, this identifies the process, because ids are reused."""
+
+
+def read_stat(pid: int) -> ProcessStat | None:
+    """Returns None if the process has ended or is hidden, or if there is no /proc."""
+    try:
+        # The program's name comes first, in parentheses. It may contain spaces, parentheses, and bytes that are not UTF-8.
+        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+        return ProcessStat(fields[0].decode(), int(fields[1]), int(fields[3]), int(fields[19]))
+    except OSError, IndexError:
+        return None
+
+
+def read_all_stats() -> dict[int, ProcessStat] | None:
+    """Returns all visible processes by id. Returns None if /proc is missing, or shows the ids of another namespace."""
+    try:
+        if os.readlink("/proc/self") != str(os.getpid()):
+            return None
+        pids = [int(name) for name in os.listdir("/proc") if name.isdigit()]
+    except OSError:
+        return None
+    return {pid: stat for pid in pids if (stat := read_stat(pid)) is not None}
 
 
 def this_process(has_server: bool) -> str:
@@ -59,10 +92,7 @@ def _is_hidden(pid: int) -> bool:
 
 def is_stopped(pid: int) -> bool:
     """Returns whether a signal or a debugger has stopped the process. Without /proc this runs ``ps``."""
-    try:
-        state = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[0].decode()
-    except OSError:
-        state = _ask("ps", "-o", "state=", "-p", str(pid))
+    state = _ask("ps", "-o", "state=", "-p", str(pid)) if (stat := read_stat(pid)) is None else stat.state
     return state.startswith(("T", "t"))
 
 
@@ -121,12 +151,10 @@ def _started_here(pid: int) -> str:
 def _started(pid: int) -> str:
     """Returns when the process began, by the kernel (macOS: by ``ps``, to the second); ``0`` if there is no such process, or
     if it has ended and only waits for its parent."""
-    try:
-        stat = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        return "0" if stat[0] == "Z" else stat[19]
-    except OSError:
-        if Path("/proc/self/stat").exists():
-            return "0"
+    if (stat := read_stat(pid)) is not None:
+        return "0" if stat.state == "Z" else str(stat.started)
+    if Path("/proc/self/stat").exists():
+        return "0"
     state, _, began = _ask("ps", "-o", "state=", "-o", "lstart=", "-p", str(pid)).partition(" ")
     return "0" if state.startswith("Z") else "".join(c for c in began if c.isalnum()) or "0"
 

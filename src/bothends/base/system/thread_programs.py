@@ -11,6 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from bothends.base.system.processes import read_stat
+
 _PROGRAMS_MAX = 10_000
 _READ_SIZE = 4096
 
@@ -116,7 +118,4 @@ def _read_programs(pids: set[int]) -> list[Program]:
 
 
 def read_program(pid: int) -> Program | None:
-    try:
-        return Program(pid, int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[19]))
-    except OSError, IndexError:
-        return None
+    return None if (stat := read_stat(pid)) is None else Program(pid, stat.started)

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from bothends.base.codecs.cloudevents import from_record
 from bothends.base.codecs.requests import is_reply_topic
+from bothends.core.display import amount
 from bothends.errors import Undecodable
 from bothends.explorer.world.boundaries import Plan
 from bothends.stores import Store
@@ -522,4 +523,4 @@ def _length(text: str) -> int | None:
 
 
 def _items(count: int) -> str:
-    return "‹1 item›" if count == 1 else f"‹{count} items›"
+    return f"‹{amount(count, 'item')}›"

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
+from bothends.core.display import amount, plural
 from bothends.explorer.findings.baseline_file import BaselineFileEntry
 from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.harms import HarmKind, ObservedHarm
@@ -158,14 +159,14 @@ def guard_line(report: Report) -> str:
 
 def summary(report: Report) -> str:
     """Returns the one-line summary of a report, such as ``shop: 0 findings (54 fault points, 98 runs)``."""
-    outcome = _counted(len(report.findings), "finding")
+    outcome = amount(len(report.findings), "finding")
     if report.unchecked:
         outcome = f"{outcome}, and could not check everything" if report.findings else "could not check"
     if report.accepted:
         outcome += f", {len(report.accepted)} accepted"
     how = f"{report.boundaries} fault points, {report.runs} runs, depth {report.depth}, seed {report.seed}"
     if report.states is not None:
-        how = f"a saga: {_counted(report.states, 'state')}, {_counted(report.runs, 'run')}"
+        how = f"a saga: {amount(report.states, 'state')}, {amount(report.runs, 'run')}"
     cut = "" if report.complete else "; the budget was used up before everything was tried"
     return f"{report.name}: {outcome} ({how}){cut}"
 
@@ -175,8 +176,8 @@ def total(name: str, reports: Sequence[Report]) -> str:
     could not be checked."""
     findings = sum(len(report.findings) for report in reports)
     unchecked = sum(bool(report.unchecked) for report in reports)
-    cases = _counted(len(reports), "case")
-    results = [f"{_counted(findings, 'finding')} in {cases}"] if findings or not unchecked else []
+    cases = amount(len(reports), "case")
+    results = [f"{amount(findings, 'finding')} in {cases}"] if findings or not unchecked else []
     if unchecked:
         results.append(f"could not check {unchecked} of {cases}")
     if accepted := sum(len(report.accepted) for report in reports):
@@ -219,12 +220,8 @@ def advice_of(report: Report) -> Iterator[tuple[str, str]]:
     if numbers and report.states is None:
         yield "not seen", _NOT_SEEN
     for remedy, findings in numbers.items():
-        which = f" for finding{'s' * (len(findings) > 1)} {', '.join(findings)}" if len(report.findings) > 1 else ""
+        which = f" for {plural(len(findings), 'finding')} {', '.join(findings)}" if len(report.findings) > 1 else ""
         yield f"{'no ' * (remedy == FindingCause.OTHER.remedy)}recommendation{which}", remedy
-
-
-def _counted(count: int, noun: str) -> str:
-    return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
 def _lines(report: Report, full: bool) -> Iterator[str]:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 
 from bothends.admin.console import AdminDatabase, AdminSession
+from bothends.admin.consumer_reader import reader_of
 from bothends.admin.running import runs
 from bothends.admin.topics import needs_broker, uses
 from bothends.base.celery_topics import celery_topic
@@ -42,8 +43,6 @@ from bothends.features.erasure.survey import (
 )
 from bothends.features.erasure.topic_search import ErasureTopicSearch
 from bothends.message import Record, RecordPosition
-from bothends.service.first_release import as_carried
-from bothends.stores.carried_over import carried
 from bothends.stores.celery_calls.discarding import erasable_calls
 from bothends.stores.common import tasks
 from bothends.stores.common.parked_messages import Name
@@ -134,8 +133,8 @@ class ErasureKeySearch:
             if owner is not None:
                 self._own.add((database, row.id))
             if declared is not None and not declared.built_in:
-                note = database.ask(carried(database.store.admin, row))
-                self._readers.append(ErasureConsumerAndDatabase(database, row, as_carried(declared, note), note))
+                decoder = database.ask(reader_of(database.store.admin, declared, row))
+                self._readers.append(ErasureConsumerAndDatabase(database, row, decoder.consumer, decoder.envelope))
 
     def survey(self) -> ErasureSearchResult:
         """Searches all tables and topics, and returns what they hold of the keys. Raises OperatorCommandRefused for more than

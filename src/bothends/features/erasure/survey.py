@@ -13,10 +13,9 @@ from bothends.core.content_hash import key_digest
 from bothends.core.display import shown
 from bothends.core.message_names import CELERY_CALL_HEADER, CELERY_TASK_TYPE
 from bothends.engine.handling.transactions import dead_letter_topic
-from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery, read, read_envelope
+from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery, with_body
 from bothends.message import Record
 from bothends.service import Consumer
-from bothends.stores.carried_over import MigratedConsumerState
 from bothends.stores.common.parked_messages import Name
 from bothends.stores.common.sequences import VersionedEntityKey
 from bothends.stores.consumers import StoredConsumer
@@ -104,18 +103,16 @@ class ErasureConsumerAndDatabase:
     database: AdminDatabase
     row: StoredConsumer
     declared: Consumer
-    carried: MigratedConsumerState | None
+    envelope: Callable[[Record], Delivery]
+    """Decodes all of a record but its event, as this consumer would."""
 
     def absent(self, source: str, ids: Sequence[str]) -> set[str]:
         """Returns those ``ids`` of a source that have not reached this consumer."""
         return self.database.ask(received_manifests.absent(self.database.store.admin, self.row.id, source, ids))
 
-    def envelope(self, record: Record) -> Delivery:
-        return read_envelope(self.declared, record if self.carried is None else self.carried.as_then(record))
-
     def arrival(self, record: Record) -> DecodedEventToErase | None:
         """Decodes a record as this consumer would. Returns None if the consumer would ignore it."""
-        delivery = read(self.declared, record if self.carried is None else self.carried.as_then(record))
+        delivery = with_body(self.envelope(record))
         if delivery.decoded is DecodeStatus.IGNORE:
             return None
         if delivery.message is None:

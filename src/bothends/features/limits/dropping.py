@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from bothends.admin.console import AdminDatabase
+from bothends.admin.consumer_reader import reader_of
 from bothends.admin.keys import ConsumerReplyOutboxPair
 from bothends.base.codecs.erased import NOT_BEGUN_REPLY
 from bothends.base.codecs.requests import REPLY_TO
@@ -17,9 +18,7 @@ from bothends.engine.handling.transactions.delivery import DecodeStatus, Deliver
 from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.features.limits.uses import find_applicable_limits, find_circuit_use
-from bothends.service.first_release import as_carried
 from bothends.service.requests.reply_rows import reply_row
-from bothends.stores.carried_over import carried
 from bothends.stores.common.sequences import VersionedEntityKey
 from bothends.stores.lost_events.kept_events import now_s
 from bothends.stores.operations import dropped_rows
@@ -67,7 +66,7 @@ class ParkedMessageDropper:
         self._database = database
         self._store = database.store
         self._row = database.ask(consumer_row(self._store.admin, name))
-        self._consumer = as_carried(receiver.declared, database.ask(carried(self._store.admin, self._row)))
+        self._consumer = database.ask(reader_of(self._store.admin, receiver.declared, self._row)).consumer
         self._outbox = receiver.outbox
         self._digest = None if value is None else AppliedLimit.of_value("", value, is_secret=True).digest
         self.matches = Counter[AppliedLimit]()

@@ -10,7 +10,7 @@ from bothends.admin.console import AdminSession
 from bothends.admin.status_types import Comparison, ConsumerStatus
 from bothends.base.codecs import manifests
 from bothends.core import consequences
-from bothends.core.display import amount
+from bothends.core.display import amount, duration, plural
 from bothends.core.gaps import text_of
 from bothends.core.message_names import TASK_TYPE
 from bothends.core.times import plausible_time, rfc3339
@@ -192,7 +192,7 @@ def problems(status: ConsumerStatus) -> list[HealthProblem]:
                     f"`{row['resend']}`; when everything else is repaired, `bothends missing dismiss {name}` accepts their "
                     "loss"
                 )
-            counted = f"{amount(row['missing'], 'event')} {of} {'is' if row['missing'] == 1 else 'are'} {state}"
+            counted = f"{amount(row['missing'], 'event')} {of} {plural(row['missing'], 'is', 'are')} {state}"
             what = f"{counted}, the first published at {row['missing_since']}{once}"
             fix = f"{repair}; `bothends missing list --consumer {name}` lists them"
             results.append(HealthProblem("events_missing", what, fix, row["missing_age_s"], subject))
@@ -207,11 +207,11 @@ def problems(status: ConsumerStatus) -> list[HealthProblem]:
             f"missing dismiss {name}` ({consequences.DISMISS})"
         )
         if row["silent_s"] > SILENT_S:
-            what = f"no manifest {of} has arrived for {row['silent_s'] / 60:.0f} min, so its events may be lost too"
+            what = f"no manifest {of} has arrived for {duration(row['silent_s'])}, so its events may be lost too"
             fix = f"see `bothends health` {location}; {otherwise}"
             results.append(HealthProblem("not_verified", what, fix, row["silent_s"], subject))
         elif row["checked_age_s"] > SILENT_S and min(status["start_ages_s"], default=SILENT_S) >= SILENT_S / 10:
-            what = f"no worker has compared the events {of} for {row['checked_age_s'] / 60:.0f} min"
+            what = f"no worker has compared the events {of} for {duration(row['checked_age_s'])}"
             fix = f"see `not_verified` in a worker's log, and `bothends topics check`; {otherwise}"
             results.append(HealthProblem("not_verified", what, fix, row["checked_age_s"], subject))
     return results

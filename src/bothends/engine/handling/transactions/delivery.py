@@ -325,13 +325,13 @@ def read_envelope(consumer: Consumer, record: Record) -> Delivery:
     return delivery
 
 
-def _parse_message(consumer: Consumer, record: Record) -> Message:
+def parse_message(consumer: Consumer, record: Record) -> Message:
     return from_record(record) if consumer.format is None else consumer.format.message(record)
 
 
 def _decode_envelope(consumer: Consumer, record: Record) -> Delivery:
     try:
-        message = _parse_message(consumer, record)
+        message = parse_message(consumer, record)
     except Undecodable as error:
         return Delivery(record, DecodeStatus.BROKEN, hash=content_hash(record.value), problem=error)
     handler = consumer.handlers.get(message.type)
@@ -365,7 +365,7 @@ def read_stored(consumer: Consumer, stored: ParkedOrDeadMessage) -> Delivery:
         "redactor": consumer.service.redactor,
     }
     try:
-        message = hidden(_parse_message(consumer, record))
+        message = hidden(parse_message(consumer, record))
     except Undecodable as error:
         # The envelope could be read when the message was stored, so the name by which the inbox knows it is stored too.
         message = Message(stored.id, stored.source, stored.type, record.key, record.headers, record.value)
