@@ -17,7 +17,7 @@ from bothends.base.codecs.outbox_rows import (
     outbox_row,
 )
 from bothends.base.contexts import ADD_TO_OUTBOX, RUNNING, refuse_in_replayable
-from bothends.base.events import UNSET, EventId, Unset, default_topic_of
+from bothends.base.events import UNSET, EventId, default_topic_of
 from bothends.errors import AddError, ConfigError, InvalidEvent
 from bothends.integrations.django_commits import wake_after_commit
 from bothends.stores import open_store
@@ -71,7 +71,7 @@ _SESSIONS = ("session", "registry")
 class AddOptions(TypedDict, total=False):
     """The options for one event in ``add_many``, which are the keyword parameters of ``add`` except ``id``."""
 
-    key: str | Unset | None
+    key: str | UNSET | None
     type: str
     version: int
     topic: str
@@ -130,7 +130,7 @@ class Outbox:
         tx: SyncTransaction,
         event: object,
         *,
-        key: str | Unset | None = UNSET,
+        key: str | UNSET | None = UNSET,
         type: str | None = None,
         version: int | None = None,
         topic: str | None = None,
@@ -237,7 +237,7 @@ class Outbox:
         tx: AsyncTransaction,
         event: object,
         *,
-        key: str | Unset | None = UNSET,
+        key: str | UNSET | None = UNSET,
         type: str | None = None,
         version: int | None = None,
         topic: str | None = None,

@@ -14,7 +14,7 @@ from datetime import timedelta
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, Protocol
 
-from bothends.base.events import UNSET, EventId, NotDone, Unset
+from bothends.base.events import UNSET, EventId, NotDone
 from bothends.base.timers import AsyncContextTimers, ContextTimers
 from bothends.errors import EffectNotAllowed, InvalidEvent
 from bothends.message import Message
@@ -160,7 +160,7 @@ class _MessageContextBase[D = Any](_HandlerContextBase[D]):
         self.resources = resources
 
     def emit(
-        self, event: object, *, key: str | Unset | None = UNSET, topic: str | None = None, delay: timedelta | None = None
+        self, event: object, *, key: str | UNSET | None = UNSET, topic: str | None = None, delay: timedelta | None = None
     ) -> EventId:
         """Adds an event, which is written just before the handler's transaction commits. The call does no I/O.
 
@@ -293,7 +293,7 @@ class _BatchContextBase[D = Any](_HandlerContextBase[D]):
         event: object,
         *,
         cause: object,
-        key: str | Unset | None = UNSET,
+        key: str | UNSET | None = UNSET,
         topic: str | None = None,
         delay: timedelta | None = None,
     ) -> EventId:

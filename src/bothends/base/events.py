@@ -33,15 +33,12 @@ QUEUE_DELETED = "deleted-"
 it."""
 
 
-class Unset(enum.Enum):
-    UNSET = 0
-
-
-UNSET: Final = Unset.UNSET
+UNSET = sentinel("UNSET")
 """The default value of the ``key`` parameter, which selects the key that the event class declares. ``None`` instead means that
 the event has no key."""
 
 
+# Not a sentinel, because applications annotate with ``NotDone`` and may write ``NotDone.NOT_DONE``.
 class NotDone(enum.Enum):
     """The type of ``NOT_DONE``, for annotations."""
 

@@ -12,7 +12,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple, Protocol, TypedDict, Unpack
 
 from bothends.base.codecs.outbox_rows import LIMITS
-from bothends.base.events import Unset
+from bothends.base.events import UNSET
 from bothends.errors import InvalidEvent
 
 NAME_MAX = 255
@@ -28,7 +28,7 @@ class TimerOptions(TypedDict, total=False):
     """The options for a timer's event, which are the keyword parameters of ``Outbox.add`` except ``id``, ``delay`` and
     ``deliver_at``."""
 
-    key: str | Unset | None
+    key: str | UNSET | None
     type: str
     version: int
     topic: str

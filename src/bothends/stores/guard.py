@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from bothends.base.codecs.outbox_rows import OutboxRow
 
 
-NOBODY = object()
+NOBODY = sentinel("NOBODY")
 """The ``user`` of a pooled connection that no runner has borrowed at the moment."""
 _FLUSHES = re.compile(r"\b(savepoint|release|rollback)\b|outbox|pg_logical_emit_message", re.I)
 _READ_CHARS = 2_000

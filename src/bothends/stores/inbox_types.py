@@ -1,7 +1,6 @@
 """Defines what the inbox's step functions take and return, the same for all stores."""
 
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -28,7 +27,7 @@ class ConsumerRow(NamedTuple):
     """Number of messages processed, as last stored."""
     group: str = ""
     """The consumer group, which is the consumer's full name at its first start."""
-    topic_ids: Mapping[str, str] = MappingProxyType({})
+    topic_ids: Mapping[str, str] = frozendict()
     """The broker's id of each topic that the consumer has read."""
     broker: str = ""
     """Identity of the broker that has these topics."""

@@ -41,7 +41,7 @@ CONSUMER = "unit-test.handler"
 TOPIC = "unit-test.events"
 
 _MESSAGE = Message(id="00000000-0000-7000-8000-000000000001", source=SOURCE, type="unit.test")
-_NOTHING: Any = object()
+_NOTHING = sentinel("_NOTHING")
 
 
 class InMemoryTimers:

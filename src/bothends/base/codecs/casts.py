@@ -6,7 +6,6 @@ The body is the oldest published version, and each newer one is a header (docs/a
 import inspect
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Final
 
 from bothends.base.codecs.binary import read, read_version, version_mark
 from bothends.base.codecs.confluent import as_json
@@ -21,7 +20,7 @@ from bothends.core.redaction import VERSION_HEADER
 from bothends.errors import InvalidEvent, Undecodable
 from bothends.message import Message
 
-DROPPED: Final = object()
+DROPPED = sentinel("DROPPED")
 """Stands for an event that an upcaster has dropped. None would be a tombstone."""
 NEWER_BYTES_MAX = 100_000
 """The most bytes of all newer versions together. RabbitMQ needs all headers to fit into one frame of 128 KiB."""

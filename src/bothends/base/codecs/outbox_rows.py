@@ -31,7 +31,6 @@ from bothends.base.events import (
     VERSION_MAX,
     EventType,
     Tombstone,
-    Unset,
     describe,
     find_event_type,
     is_event_like,
@@ -117,7 +116,7 @@ def outbox_row(
     repeated_headers: bool = True,
     format: BodyEnvelopeFormat | None = None,
     *,
-    key: str | Unset | None = UNSET,
+    key: str | UNSET | None = UNSET,
     type: str | None = None,
     version: int | None = None,
     topic: str | None = None,
@@ -250,7 +249,7 @@ def _type(event: object, explicit_type: str | None) -> tuple[EventType | None, s
     return declared, name
 
 
-def _key(event: object, declared: EventType | None, explicit_key: str | Unset | None) -> bytes | None:
+def _key(event: object, declared: EventType | None, explicit_key: str | UNSET | None) -> bytes | None:
     # UNSET means that the caller passed no key, so the declared key applies. An explicit None means no key at all.
     if explicit_key is UNSET:
         key = _declared_key(event, declared)

@@ -16,7 +16,7 @@ from bothends.explorer.functions.web import WebAppCaller
 from bothends.testing.patches import replacing
 
 _VERSION = {"version": "3.0", "spec_version": "2.4"}
-_PARKED = object()
+_PARKED = sentinel("_PARKED")
 _Command = str | os.PathLike[str] | Sequence[str | os.PathLike[str]]
 
 

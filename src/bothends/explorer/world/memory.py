@@ -40,7 +40,7 @@ OBJECTS_MAX = 100_000
 """Largest number of recorded objects. Those further away from the modules are not restored."""
 _PLAIN = (SimpleNamespace, queue.Queue, asyncio.Queue, threading.local, RawConfigParser, SectionProxy)
 """Classes of the standard library whose objects hold the user's data."""
-_OUTSIDE = object()
+_OUTSIDE = sentinel("_OUTSIDE")
 """Marks a global that a stand-in assigns."""
 _LOADS = frozenset({"LOAD_GLOBAL", "LOAD_NAME"})
 _OBJECTS_MAX = 10_000

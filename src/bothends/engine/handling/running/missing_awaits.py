@@ -59,7 +59,7 @@ _PRUNE_MIN = 128
 _CONTEXTS = (Context, AsyncContext, BatchContext, AsyncBatchContext)
 _LIBRARIES = ("sqlalchemy", "psycopg", "aiosqlite")
 """Libraries whose garbage-collected coroutines are ignored. Those that matter are tracked through ``_AWAITED``."""
-_DROPPED = object()
+_DROPPED = sentinel("_DROPPED")
 """A placeholder for a coroutine that was not awaited and is no longer available."""
 
 
