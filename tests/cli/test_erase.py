@@ -511,7 +511,7 @@ def test_many_keys_are_erased_in_one_pass(shop):
     plant(shop)
     shop.write("carl", "stays")
     others = [f"nobody-{n}" for n in range(3)]
-    (shop.cli.folder / "keys").write_bytes("\r\n".join([KEY, "", " bob ", *others, KEY]).encode("utf-16"))
+    (shop.cli.folder / "keys").write_bytes("\r\n".join([KEY, "", " bob ", *others, KEY]).encode("utf-8-sig"))
     done = shop.cli.json("erase", "--keys-from", "keys", "--unhandled", "--yes")
     assert (done["erased"], done["not_found"]) == (True, others)
     assert {one["key"] for one in done["given_up"]} == {KEY, "bob"}
@@ -525,6 +525,14 @@ def test_a_list_of_keys_that_would_match_nothing_is_refused(bothends, project, c
     (project / "keys").write_bytes(content)
     bothends("erase", "--keys-from", "keys", "--yes", status=2)
     assert "--keys-from: " in bothends.err
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be"])
+def test_keys_in_utf_16_are_refused(bothends, project, encoding):
+    (project / "keys").write_text("7\r\nanna\r\n", encoding)
+    bothends("erase", "--keys-from", "keys", "--yes", status=2)
+    assert "--keys-from: keys:1: this is not UTF-8 text, but perhaps UTF-16" in bothends.err
+    assert "save it as UTF-8" in bothends.err
 
 
 @only_on(POSTGRESQL)

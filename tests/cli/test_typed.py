@@ -28,6 +28,22 @@ def test_toml_may_begin_with_a_byte_order_mark(project, name, head):
         settings()
 
 
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be"])
+def test_the_file_of_a_variable_is_refused_in_utf_16(project, monkeypatch, encoding):
+    (project / "prefix").write_text("staging-", encoding)
+    monkeypatch.setenv("BOTHENDS_GROUP_PREFIX_FILE", "prefix")
+    with pytest.raises(ConfigError, match=r"BOTHENDS_GROUP_PREFIX_FILE: prefix:1: this is not UTF-8.*; save it as UTF-8"):
+        settings()
+
+
+def test_init_does_not_append_to_a_project_file_in_utf_16(bothends, project):
+    (project / "new").mkdir()
+    (project / "new/pyproject.toml").write_bytes(content := "[project]\n".encode("utf-16-le"))
+    bothends("init", "new", status=2)
+    assert "save it as UTF-8" in bothends.err
+    assert (project / "new/pyproject.toml").read_bytes() == content
+
+
 def test_the_file_of_a_variable_may_begin_with_a_byte_order_mark(project, monkeypatch):
     (project / "url").write_bytes(codecs.BOM_UTF8 + b"postgresql://db/shop\r\n")
     monkeypatch.setenv("BOTHENDS_DATABASE_URL_FILE", "url\n")

@@ -119,7 +119,7 @@ def test_a_bad_line_is_named(tmp_path: Path, rows: list[str], where: str) -> Non
 CLEAN = f"{HEADER}\n536365,71053,CAFÉ LANTERN,6,2010-12-01 08:26:00,3.39,17850.0,United Kingdom\n"
 SAVED = {
     "semicolons": CLEAN.replace(",", ";").replace("3.39", "3,39").encode(),
-    "tabs in UTF-16": CLEAN.replace(",", "\t").replace("\n", "\r\n").encode("utf-16"),
+    "tabs and a byte order mark": CLEAN.replace(",", "\t").replace("\n", "\r\n").encode("utf-8-sig"),
     "cp1252": CLEAN.encode("cp1252"),
     "title": f'"Orders, December\n\n{CLEAN},,,,,,,\n'.encode(),
     "other case": CLEAN.replace(HEADER, HEADER.upper().replace("INVOICE", "invoice ")).encode(),
@@ -135,6 +135,13 @@ def test_a_file_as_people_save_it_gives_the_clean_files_orders(tmp_path: Path, h
     (order,) = read_orders([tmp_path / "saved.csv"])
     assert [order] == read_orders([tmp_path / "clean.csv"])
     assert order.charge == ("charge-536365", Decimal("20.34"))
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be"])
+def test_utf_16_is_refused(tmp_path: Path, encoding: str) -> None:
+    (tmp_path / "a.csv").write_text(CLEAN, encoding)
+    with pytest.raises(InvalidOrders, match=r"a\.csv: this is not UTF-8 text, but perhaps UTF-16.*; save it as UTF-8"):
+        read_orders([tmp_path / "a.csv"])
 
 
 def test_bad_files_are_named(tmp_path: Path) -> None:

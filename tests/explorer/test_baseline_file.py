@@ -49,8 +49,8 @@ def path(tmp_path):
 
 @pytest.mark.parametrize(
     "data",
-    [TEXT.encode("utf-8-sig"), TEXT.encode("utf-16"), TEXT.replace("\n", "\r\n").encode(), TEXT.rstrip().encode()],
-    ids=["byte order mark", "utf-16", "crlf", "no last line break"],
+    [TEXT.encode("utf-8-sig"), TEXT.replace("\n", "\r\n").encode(), TEXT.rstrip().encode()],
+    ids=["byte order mark", "crlf", "no last line break"],
 )
 def test_a_file_is_read_and_changed_however_it_was_saved(path, data):
     path.write_bytes(data)
@@ -58,6 +58,14 @@ def test_a_file_is_read_and_changed_however_it_was_saved(path, data):
     update_baseline(path, [NEW], [SHOP])
     assert read_baseline(path) == [HOOKS, NEW]
     assert path.read_bytes().count(b"\r\n") == (path.read_bytes().count(b"\n") if b"\r\n" in data else 0)
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be"])
+def test_utf_16_is_refused_and_left_alone(path, encoding):
+    path.write_bytes(data := TEXT.encode(encoding))
+    with pytest.raises(ConfigError, match=r"baseline\.toml:\d: this is not UTF-8 text, but perhaps UTF-16"):
+        update_baseline(path, [NEW], [])
+    assert path.read_bytes() == data
 
 
 @pytest.mark.parametrize("text", ["", "\n", "\ufeff", "# nothing yet\n"])

@@ -329,7 +329,7 @@ def _parsed(name: str, path: Path, size: int, changed_ns: int) -> _ParsedSourceF
     """Parses a Python file for its events and imports. ``size`` and ``changed_ns`` are part of the cache key, so an unchanged
     file is parsed only once."""
     try:
-        tree = ast.parse(path.read_text() if size <= _SIZE_MAX else "")
+        tree = ast.parse(path.read_bytes() if size <= _SIZE_MAX else b"")
     except OSError, ValueError, SyntaxError, RecursionError:
         return _ParsedSourceFile([], set())  # a file that cannot be parsed cannot be imported either
     package = name.split(".") if path.name == "__init__.py" else name.split(".")[:-1]

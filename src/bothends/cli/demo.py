@@ -27,7 +27,7 @@ def demo(
         Path | None,
         typer.Option(
             help="A CSV file of orders with the columns of the UCI Online Retail data set. It can be gzipped, separated by "
-            "commas, semicolons or tabs, and encoded in UTF-8 or UTF-16."
+            "commas, semicolons or tabs, and must be encoded in UTF-8."
         ),
     ] = None,
     events: Annotated[

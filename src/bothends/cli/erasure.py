@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import sys
-from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Sequence
 from contextlib import nullcontext
 from pathlib import Path
@@ -14,6 +13,7 @@ import typer
 
 from bothends.admin import open_calls
 from bothends.admin.console import AdminSession, actor, console
+from bothends.base.text import decode_file
 from bothends.cli.options import AppOption, By, Json, Reason, Yes
 from bothends.cli.output import CliUsageError, as_json, ask, complain, echo, note_open_calls, progress, say, table
 from bothends.core.display import amount, parse, shown
@@ -41,7 +41,7 @@ def erase(
         ),
     ] = None,
     keys_from: Annotated[
-        Path | None, typer.Option("--keys-from", metavar="FILE", help="A file with one key on each line, or - for stdin.")
+        Path | None, typer.Option("--keys-from", metavar="FILE", help="A UTF-8 file with one key on each line, or - for stdin.")
     ] = None,
     topic: Annotated[str | None, typer.Option("--topic", help="Erase the keys only in this topic.")] = None,
     unhandled: Annotated[
@@ -144,24 +144,21 @@ def _exit_unless_erased(problem: tuple[str, str] | None, calls: Sequence[TaskCal
 
 
 def _read_keys(path: Path) -> list[str]:
-    """Reads one key from each line of a file, or of stdin for ``-``, skipping empty lines and surrounding white space. Accepts
-    UTF-8, and UTF-16 as PowerShell writes it."""
+    """Reads one key from each line of a file, or of stdin for ``-``, skipping empty lines and surrounding white space."""
     try:
         with nullcontext(sys.stdin.buffer) if str(path) == "-" else path.open("rb") as file:
             content = file.read(_FILE_MAX + 1)
         if len(content) > _FILE_MAX:
             raise CliUsageError(f"--keys-from: {path} is larger than {_FILE_MAX:,} bytes; split it")
-        text = content.decode("utf-16" if content.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig")
     except OSError as error:
         raise CliUsageError(f"--keys-from: {error}") from error
-    except UnicodeDecodeError as error:
-        raise CliUsageError(f"--keys-from: {path} is not UTF-8 ({error}); save it as UTF-8") from error
+    text = decode_file(content, f"--keys-from: {path}")
     # concatenated files have several byte order marks
     lines = [line.strip().lstrip("\ufeff") for line in re.split("\r\n|[\r\n]", text)]
     for number, line in enumerate(lines, 1):
-        if "\t" in line or "\0" in line or (len(line) > 1 and line[0] == line[-1] == '"'):
+        if "\t" in line or (len(line) > 1 and line[0] == line[-1] == '"'):
             raise CliUsageError(
-                f"--keys-from: line {number} has quotes, a tab or a NUL character; put one bare key on each line, "
+                f"--keys-from: line {number} has quotes or a tab; put one bare key on each line, "
                 "and write a key that has such characters as base64:..."
             )
     if not any(lines):

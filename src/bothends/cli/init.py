@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from bothends.base.text import decode_file
 from bothends.cli.output import as_json, say
 
 _TABLE = """\
@@ -123,7 +124,7 @@ def init(
         path = directory / name
         if not path.exists():
             path.write_text(text, "utf-8")
-        elif name == "pyproject.toml" and "[tool.bothends" not in path.read_text("utf-8"):
+        elif name == "pyproject.toml" and "[tool.bothends" not in decode_file(path.read_bytes(), path):
             with path.open("a", encoding="utf-8") as file:
                 file.write("\n" + _TABLE)
         else:

@@ -6,7 +6,6 @@ is a cancellation. The key is ``CustomerID`` as written in the first line, else 
 A file is plain or gzipped CSV, and may have the variations that people and spreadsheets produce.
 """
 
-import codecs
 import csv
 import gzip
 import io
@@ -22,12 +21,13 @@ from itertools import islice
 from pathlib import Path
 from typing import IO, NamedTuple
 
+from bothends.base.text import NOT_UTF8
 from bothends.demo import money
 
 _HEADER_WITHIN = 20
 """Lines at the start of a file among which the header is searched for, since a title may stand above it."""
 _DELIMITERS = ",;\t|"
-_NOT_UTF8 = re.compile("[\udc80-\udcff]")
+_UNDECODED = re.compile("[\udc80-\udcff]")
 COLUMNS = ("InvoiceNo", "StockCode", "Description", "Quantity", "InvoiceDate", "UnitPrice", "CustomerID", "Country")
 LINES_MAX = 10_000
 """Largest number of lines of one invoice, so that it fits into an event."""
@@ -57,8 +57,7 @@ def lines_of(path: Path, columns: Sequence[str]) -> Iterator[tuple[int, list[str
     """Yields (line number, cells) for each non-empty line below the header. The cells are those of ``columns``, in that order,
     with surrounding white space removed. Raises InvalidOrders.
 
-    The file must be UTF-8, or UTF-16 with a byte order mark. A legacy code page cannot be detected from the bytes, so its
-    characters are refused in ``columns`` and ignored elsewhere.
+    The file must be UTF-8. Characters of a legacy code page are refused in ``columns``, and ignored elsewhere.
     """
     try:
         with _opened(path) as text:
@@ -67,8 +66,8 @@ def lines_of(path: Path, columns: Sequence[str]) -> Iterator[tuple[int, list[str
             order = [header.names.index(_folded(name)) for name in columns]
             for number, cells in _rows(path, text, header):
                 wanted = [cells[at].strip() for at in order]
-                if _NOT_UTF8.search("".join(wanted)):
-                    raise InvalidOrders(f"{path}:{number}: the text is not UTF-8; save the file as CSV in UTF-8")
+                if _UNDECODED.search("".join(wanted)):
+                    raise InvalidOrders(f"{path}:{number}: {NOT_UTF8}")
                 yield number, wanted
     except OSError as error:  # gzip.BadGzipFile too
         raise InvalidOrders(f"{path}: cannot be read: {error}") from error
@@ -80,8 +79,7 @@ def lines_of(path: Path, columns: Sequence[str]) -> Iterator[tuple[int, list[str
 def _opened(path: Path) -> Iterator[IO[str]]:
     with path.open("rb") as raw:
         stream = gzip.GzipFile(fileobj=raw) if raw.peek(2).startswith(b"\x1f\x8b") else raw
-        wide = stream.peek(2).startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-        with io.TextIOWrapper(stream, "utf-16" if wide else "utf-8-sig", "surrogateescape", newline="") as text:
+        with io.TextIOWrapper(stream, "utf-8-sig", "surrogateescape", newline="") as text:
             yield text
 
 
@@ -92,6 +90,9 @@ def _folded(name: str) -> str:
 def _header(path: Path, text: IO[str], columns: Sequence[str]) -> _CsvHeader:
     """Finds the header: the line and delimiter that yield the most of ``columns``. Raises InvalidOrders unless each column
     occurs exactly once in it."""
+    lines = list(islice(text, _HEADER_WITHIN))
+    if any("\0" in line for line in lines):
+        raise InvalidOrders(f"{path}: {NOT_UTF8}")
     best = max(
         (
             _CsvHeader(
@@ -99,7 +100,7 @@ def _header(path: Path, text: IO[str], columns: Sequence[str]) -> _CsvHeader:
                 delimiter,
                 [_folded(name) for name in next(csv.reader([line], delimiter=delimiter, skipinitialspace=True))],
             )
-            for number, line in enumerate(islice(text, _HEADER_WITHIN), 1)
+            for number, line in enumerate(lines, 1)
             for delimiter in _DELIMITERS
         ),
         key=lambda header: sum(_folded(name) in header.names for name in columns),
@@ -109,7 +110,7 @@ def _header(path: Path, text: IO[str], columns: Sequence[str]) -> _CsvHeader:
         if (count := best.names.count(_folded(name))) != 1:
             raise InvalidOrders(
                 f"{path}:{best.line}: column {name} is {'repeated' if count else 'missing'}; one of the first "
-                f"{_HEADER_WITHIN} lines must name {', '.join(columns)}, in UTF-8"
+                f"{_HEADER_WITHIN} lines must name {', '.join(columns)}"
             )
     return best
 

@@ -186,12 +186,10 @@ class _JsonCodec:
 
     def decode(self, body: bytes) -> Any:
         try:
-            return self._decode(body)
+            return self._decode(body.removeprefix(BOM_UTF8))
         # A user's __post_init__ may raise anything, and that must not stop the consumer.
         except Exception as error:
-            if body[:3] != BOM_UTF8 or body[3:6] == BOM_UTF8:
-                raise self._undecodable(error) from error
-        return self.decode(body[3:])
+            raise self._undecodable(error) from error
 
     def convert(self, values: Any) -> Any:
         try:

@@ -57,6 +57,7 @@ class PydanticModelCodec:
         return self._dump(back, by_alias=True, round_trip=True, warnings=False)  # each value in its declared type's form
 
     def decode(self, body: bytes) -> Any:
+        body = body.removeprefix(BOM_UTF8)
         try:
             if self._decimals and (exact := _exact_numbers(body)) is not None:
                 return self._read_exactly(body, exact)
@@ -65,9 +66,7 @@ class PydanticModelCodec:
             raise
         # A user's validator may raise anything, and that must not stop the consumer.
         except Exception as error:
-            if body[:3] != BOM_UTF8 or body[3:6] == BOM_UTF8:
-                raise self._undecodable(error) from error
-        return self.decode(body[3:])
+            raise self._undecodable(error) from error
 
     def convert(self, values: Any) -> Any:
         try:

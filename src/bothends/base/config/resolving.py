@@ -13,6 +13,7 @@ from typing import Any, Protocol, cast
 
 from bothends.base.config.settings import DECLARED, SettingDeclaration, Settings, Source
 from bothends.base.config.urls import mask, normal_broker, normal_database, normal_registry
+from bothends.base.text import decode_file
 from bothends.errors import ConfigError
 
 _FILE_MAX = 64 * 1024
@@ -135,13 +136,13 @@ def _from_environment(name: str) -> tuple[str, str] | None:
     if not path:
         return None
     try:
-        with open(path, encoding="utf-8-sig") as file:
-            text = file.read(_FILE_MAX + 1)
-    except (OSError, UnicodeDecodeError) as error:
+        with open(path, "rb") as file:
+            content = file.read(_FILE_MAX + 1)
+    except OSError as error:
         raise ConfigError(f"{name}_FILE: cannot be read ({error}); name a UTF-8 file that this user may read") from error
-    if len(text) > _FILE_MAX:
+    if len(content) > _FILE_MAX:
         raise ConfigError(f"{name}_FILE: {path} is larger than 64 kB; it should hold one value")
-    return text.strip(), f"{name}_FILE"
+    return decode_file(content, f"{name}_FILE: {path}").replace("\r\n", "\n").strip(), f"{name}_FILE"
 
 
 def read_toml() -> dict[str, Any]:
@@ -154,9 +155,7 @@ def read_toml() -> dict[str, Any]:
         if not Path(name).is_file():
             continue
         try:
-            table: Any = tomllib.loads(Path(name).read_text("utf-8-sig"))
-        except UnicodeDecodeError as error:
-            raise ConfigError(f"{name} cannot be read: {error}; save it as UTF-8") from error
+            table: Any = tomllib.loads(decode_file(Path(name).read_bytes(), name))
         except (OSError, tomllib.TOMLDecodeError) as error:
             raise ConfigError(f"{name} cannot be read: {error}") from error
         for key in path:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import json
 import os
 import re
@@ -15,6 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NoReturn
 
+from bothends.base.text import decode_file
 from bothends.errors import ConfigError
 from bothends.explorer.findings.harms import INVARIANT, is_harm
 
@@ -216,11 +216,7 @@ def _text_of(path: Path) -> str:
         ) from error
     if len(data) > _BYTES_MAX:
         raise ConfigError(f"the baseline {path} has more than {_BYTES_MAX:,} bytes; split it, or correct its path")
-    try:
-        return data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
-    except UnicodeDecodeError as error:
-        line = data[: error.start].count(b"\n") + 1
-        raise ConfigError(f"{path}:{line}: this is not UTF-8; save the file as UTF-8") from None
+    return decode_file(data, path)
 
 
 def _write(path: Path, text: str) -> None:
