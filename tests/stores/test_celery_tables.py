@@ -1,13 +1,17 @@
-"""Migration 14 adds the tables for Celery beside running processes, and a downgrade counts the calls that it would lose."""
+"""Migration 14 adds the tables for Celery beside running processes, migration 15 ends the calls that workers of 0.4.0 have
+received, and a downgrade counts the calls that it would lose."""
 
 import uuid
 from contextlib import closing
+from functools import partial
 
 import psycopg
 import pytest
 
 from bothends.admin.schema import losses
 from bothends.stores import open_store, schema
+from bothends.stores.celery_calls.rows import CallInbox
+from bothends.stores.transactions import in_transaction
 
 STATES = ("waiting", "held", "sent", "arrived", "started", "dead", "ended")
 TABLES = ("bothends.celery_calls", "bothends.celery_workers")
@@ -53,3 +57,24 @@ def test_only_roles_that_run_relays_or_workers_get_the_new_tables(pg_database, w
         for table in TABLES:
             for right in ("select", "insert", "update", "delete"):
                 assert db.execute("select has_table_privilege(%s, %s, %s)", [role, table, right]).fetchone() == (may,)
+
+
+def test_migration_15_ends_the_sent_calls_whose_arrival_only_the_inbox_records(store):
+    """The inbox rows are those of a Celery worker of 0.4.0, or of 0.5.0 for the calls that it has."""
+    schema.apply(store, 14)
+    celery = CallInbox("shop.celery", "/shop/celery")
+    calls = {f"{state} with a row": state for state in STATES} | {"on its way": "sent", "id of an event": "sent"}
+    with closing(store.connect()) as connection:
+        for id, state in calls.items():
+            insert = (
+                "insert into {s}.celery_calls (id, task_id, task, queue, state, message, due_at, deadline, changed_at) "
+                "values (:id, 'id', 'task', 'queue', :state, :message, {now}, {now}, {now})"
+            )
+            connection.execute(store.admin.change(insert, id=id, state=state, message=b"message"))
+        keys = [celery.key(f"{state} with a row") for state in STATES]
+        for key in [*keys, CallInbox("shop.ledger", "/shop").key("id of an event")]:
+            in_transaction(connection, partial(store.markers.add, key, b"", None, keep_s=3_600, wait=True))
+        assert schema.apply(store, 15) == ["0015_arrived_calls up"]
+        query = "select id, state, message is null, deadline > {in:hour_s} from {s}.celery_calls"
+        found = {id: tuple(facts) for id, *facts in connection.execute(store.admin.sql(query, hour_s=3_600.0)).rows}
+    assert found == {id: (state, False, False) for id, state in calls.items()} | {"sent with a row": ("ended", True, True)}

@@ -265,7 +265,7 @@ def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
         yield from _no_relay_runs(store)
     if planned.steps and target == 0:
         yield from save_positions(store.admin)
-    elif planned.rolling and tables.version:
+    elif tables.version and not tables.first_line:  # workers may be running even if they should have been stopped
         yield from store.admin.lock_ahead("\n".join(text for _, text in planned.steps))
     scripts = [text for _, text in planned.steps]
     if planned.steps:
@@ -274,6 +274,13 @@ def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
         for statement in statements(text, store.admin.quoted):
             yield Sql(statement, rows=False)
     yield from restore_positions(store.admin)  # also after the SQL was run by hand
+    if tables.version and (oldest := _oldest_code(migrations(store.dialect.name)[:target])) > tables.oldest_code:
+        _log.warning(
+            "older_releases_unsupported",
+            effect=f"releases whose own schema version is below {oldest} must not use these tables, and the migration stops "
+            "none of their processes",
+            do="stop the relays, workers and Celery workers of such releases; `bothends --version` shows that version as `tables`",
+        )
     return [name for name, _ in planned.steps]
 
 

@@ -1,0 +1,1 @@
+-- The tables have not changed, and the calls stay ended. Recording version 14 lets earlier releases start again.
