@@ -34,8 +34,6 @@ from __future__ import annotations
 import enum
 from collections.abc import Callable
 
-from bothends.compat.blame import DeprecatingEnumMeta
-
 __all__ = [
     "AddError",
     "Blame",
@@ -88,7 +86,7 @@ def hint(text: str) -> str:
     return _reword(text)
 
 
-class Blame(enum.Enum, metaclass=DeprecatingEnumMeta):
+class Blame(enum.Enum):
     """Identifies who has to act on an error. A relay counts a failed attempt only for ``MESSAGE``."""
 
     CALLER = "caller"

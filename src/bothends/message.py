@@ -7,12 +7,9 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from msgspec import Struct, field
-
-from bothends.compat import moved
-from bothends.compat.message_fields import like_dataclass
 
 __all__ = ["Headers", "Message", "RecordPosition", "Record"]
 
@@ -31,7 +28,6 @@ position_of: Callable[[tuple[str, int, int]], RecordPosition] = functools.partia
 """Builds a ``RecordPosition`` from a tuple in half the time of the constructor, for loops over many records."""
 
 
-@like_dataclass
 class Message(Struct, frozen=True):
     """One event with its metadata, as a consumer receives it or as the relay sends it.
 
@@ -68,7 +64,6 @@ class Message(Struct, frozen=True):
     """The topic's id, which distinguishes the topic from an earlier, deleted topic with the same name."""
 
 
-@like_dataclass
 class Record(Struct, frozen=True):
     """The raw bytes of one copy, as a broker delivers it, before decoding.
 
@@ -84,9 +79,3 @@ class Record(Struct, frozen=True):
     log: str = ""
     """The topic's id. It distinguishes a topic from an earlier, deleted topic with the same name, whose offsets were the
     same."""
-
-
-if TYPE_CHECKING:
-    Origin = RecordPosition
-else:
-    __getattr__ = functools.partial(moved, __name__)

@@ -343,3 +343,26 @@ def test_a_url_that_is_mistyped_is_answered_with_what_one_looks_like() -> None:
     assert "does not begin with postgresql:// or sqlite://" in what
     assert "secret" not in what
     assert fix == "write it like postgresql://user@host/name or sqlite:///shop.db"
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "value"),
+    [
+        ("member", "08", 8),
+        ("partitions", "+4", 4),
+        ("relay_batch_max", "1_000", 1000),
+        ("poll_idle_s", ".5", 0.5),
+        ("lease_s", "5.", 5.0),
+        ("lease_s", " 05 ", 5.0),
+        ("relay_batch_max", "1e3", 1000),
+        ("partitions", "4.0", 4),
+    ],
+)
+def test_a_setting_is_a_number_as_python_or_json_writes_it(name, text, value):
+    assert repr(DECLARED[name].parse(text, "a variable")) == repr(value)
+
+
+@pytest.mark.parametrize(("name", "text"), [("lease_s", "nan"), ("lease_s", "inf"), ("member", "1.5"), ("member", "9" * 5000)])
+def test_other_text_is_no_number(name, text):
+    with pytest.raises(ConfigError, match=f"{name} must be"):
+        DECLARED[name].parse(text, "a variable")

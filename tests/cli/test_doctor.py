@@ -178,7 +178,6 @@ def test_a_consumer_without_handlers_and_a_broker_in_memory(
 
 
 def test_a_version_without_an_upcaster(bothends: Cli, project: Path) -> None:
-    """A worker only warns of it, for the sake of programs of the first release."""
     (project / "shop.py").write_text(SHOP.replace('"order.created"', '"order.created", version=2'))
     set_up(bothends)
     assert rules(bothends, status=1) == ["upcaster"]

@@ -1,7 +1,7 @@
 """``mute`` and ``unmute``, and how ``health`` shows a muted problem."""
 
-import pytest
-
+from bothends.stores import warnings
+from bothends.stores.troubles import HealthProblem
 from tests.cli.conftest import SHOP
 
 NOTE = ("--until", "2h", "--reason", "ticket 7", "--by", "anna", "--yes")
@@ -49,14 +49,13 @@ def test_a_mute_of_known_dead_letters_does_not_hide_a_new_cause(bothends, shelf)
     assert bothends.json("health")["muted"][0]["only"] == ["aa", "bb"]
 
 
-@pytest.mark.filterwarnings("ignore:.*Retry")
-def test_status_shows_a_muted_warning_as_health_does(bothends, shelf, project):
-    (project / "shop.py").write_text(SHOP.replace("Retry(", 'Retry(mode="block", '))
+def test_status_shows_a_muted_warning_as_health_does(bothends, shelf):
+    shelf.run(warnings.note(shelf.admin, "inventory", HealthProblem("not_purged", "what", "fix"), 3_600))
     bothends("topics", "create")
-    assert [warning["kind"] for warning in bothends.json("status")["warnings"]] == ["retry_mode_ignored"]
-    bothends("mute", "retry_mode_ignored", "stock", *NOTE)
+    assert [warning["kind"] for warning in bothends.json("status")["warnings"]] == ["not_purged"]
+    bothends("mute", "not_purged", "inventory", *NOTE)
     for command in ("health", "status"):
         answer = bothends.json(command)
-        assert (answer["warnings"], answer["muted"][0]["problems"][0]["kind"]) == ([], "retry_mode_ignored")
+        assert (answer["warnings"], answer["muted"][0]["problems"][0]["kind"]) == ([], "not_purged")
         bothends(command)
-        assert "retry_mode_ignored is muted until" in bothends.err
+        assert "not_purged is muted until" in bothends.err

@@ -51,12 +51,6 @@ def test_a_purge_that_fails_is_a_warning_until_one_succeeds(bothends: Cli, shelf
     assert _warned(bothends) == []
 
 
-@pytest.mark.filterwarnings("ignore:.*Retry")
-def test_an_ignored_retry_mode_is_a_warning(bothends: Cli, shelf: Shelf, project: Path) -> None:
-    (project / "shop.py").write_text((project / "shop.py").read_text().replace("Retry(", 'Retry(mode="block", '))
-    assert _warned(bothends) == [("inventory.stock", "retry_mode_ignored")]
-
-
 def test_a_database_at_a_new_address_is_a_warning(bothends: Cli, shelf: Shelf, project: Path) -> None:
     consumer = Service("inventory").consumer("stock")
     os.symlink(project, project / "again")

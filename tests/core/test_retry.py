@@ -1,3 +1,10 @@
+import copy
+import dataclasses
+import json
+import pickle
+
+import msgspec
+import pydantic
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -82,3 +89,17 @@ def test_a_retry_policy_is_an_immutable_value() -> None:
     assert hash(Retry()) == hash(Retry())
     with pytest.raises(AttributeError):
         Retry().attempts = 3  # type: ignore[misc]
+
+
+def test_a_policy_can_be_copied_pickled_and_printed() -> None:
+    retry = Retry(3, then="hold")
+    assert pickle.loads(pickle.dumps(retry)) == copy.deepcopy(retry) == eval(repr(retry)) == retry
+    assert hash(retry) == hash(dataclasses.replace(Retry(then="hold"), attempts=3))
+
+
+def test_a_policy_can_be_read_from_settings() -> None:
+    assert msgspec.convert({"attempts": 3}, Retry) == Retry(3)
+    assert msgspec.to_builtins(Retry(3))["attempts"] == 3
+    assert Retry(**json.loads(json.dumps(dataclasses.asdict(Retry(3))))) == Retry(3)
+    model = pydantic.create_model("Config", retry=(Retry, ...))
+    assert model.model_validate_json(model(retry=Retry(3)).model_dump_json()).model_dump()["retry"]["attempts"] == 3

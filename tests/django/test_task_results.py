@@ -407,3 +407,12 @@ def test_local_times_are_put_in_order_by_their_instants_when_summer_time_ends(on
         "json_set(outcome, '$.run.began', '2025-10-26T00:50:00Z', '$.finished_at', '2025-10-26T01:10:00Z')"
     )
     assert value(on_sqlite, f"str(backend.get_result({ids[0]!r}).finished_at)") == "2025-10-26 02:10:00"
+
+
+def test_django_imports_the_class_of_an_error_that_is_stored_under_the_path_of_a_moved_module(project):
+    prepare(project)
+    before = """
+        from bothends.django.task_results import errors_of
+        [error] = errors_of([{"class": "bothends.system.interrupts.Interrupted", "error": "timed out"}])
+    """
+    assert value(project, "error.exception_class.__name__", before) == "Interrupted"

@@ -94,7 +94,6 @@ def test_every_variable_exists(page: Path) -> None:
     assert plain - known - own - {"BOTHENDS_X", "BOTHENDS"} == set()
 
 
-@pytest.mark.filterwarnings("ignore:bothends.* is deprecated")  # the upgrade page lists old names
 def test_every_import_that_is_named_exists(page: Path) -> None:
     missing = []
     for text in code(page):

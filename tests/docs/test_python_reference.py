@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 
-from bothends.compat import DeprecatedStarImportName
 from tests.docs.pages import ROOT
 from tests.docs.python_reference import PUBLIC, with_tables
 
@@ -62,12 +61,7 @@ def _raised(function: Any) -> set[str]:
 def test_every_public_name_is_on_the_page() -> None:
     named = {name.partition(".")[0] for _, _, name, _ in DIRECTIVES}
     named |= set(re.findall(r"^- `(\w+)` ", PAGE, re.MULTILINE))  # what cannot be imported without Django's settings
-    public = (
-        name
-        for module in MODULES
-        for name in importlib.import_module(module).__all__
-        if not isinstance(name, DeprecatedStarImportName)
-    )
+    public = (name for module in MODULES for name in importlib.import_module(module).__all__)
     assert set(public) - named == set()
 
 

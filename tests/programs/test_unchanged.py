@@ -6,7 +6,7 @@ from pathlib import Path
 SHA256_BEGINS = {
     "drivers.py": "a86fd2e6046a9e00",
     "events.py": "69a31b953e1671e3",
-    "fastapi_orders.py": "f861ef6f3dc254d7",
+    "fastapi_orders.py": "65a0f851ecaf0668",
     "import_with_savepoints.py": "e7ce424dfb5520fa",
     "inventory.py": "962dc09dbdfcadff",
     "models.py": "eeb0ee7be10c1d1a",

@@ -119,7 +119,6 @@ WARNINGS = {
     "manifest_unreadable",
     "not_purged",
     "not_stored_with_call",
-    "retry_mode_ignored",
     "workers_not_watched",
 }
 """Lasting warnings that keep no message waiting. ``health`` shows each under its own name, and stays green."""

@@ -99,8 +99,6 @@ def test_the_first_child_is_on_its_way_before_the_command_line_is_read(tmp_path:
     loaded = modules_after(code, cwd=tmp_path)
     assert {name for name in loaded if name.startswith(("typer", "click", "msgspec", "bothends."))} == {
         "bothends.cli",
-        "bothends.compat",
-        "bothends.compat.moved_modules",
         "bothends.core",
         "bothends.core.thread_context",
         "bothends.runtime",

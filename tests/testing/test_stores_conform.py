@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from bothends import ConfigError
 from bothends.stores import Store, contract, open_store
 from bothends.stores.postgresql.dialect import POSTGRESQL
 from bothends.stores.postgresql.rotation import CHILD_ROWS
@@ -123,3 +124,8 @@ def test_the_suite_calls_every_function_of_the_contract() -> None:
     }
     assert missing == {f"{name}.{function}" for name, functions in ELSEWHERE.items() for function in functions}
     assert [one for one in ("insert_new", "upsert", "change_returning", "on_conflict") if f".{one}(" not in suite] == []
+
+
+def test_a_suite_without_a_dialect_is_refused() -> None:
+    with pytest.raises(ConfigError, match=r"TestMine does not declare .*`dialect = MyStore\.dialect`"):
+        type("TestMine", (StoreConformance,), {"store": None})

@@ -29,6 +29,8 @@ from bothends import (
     event,
     running,
 )
+from bothends.explorer import Finding, Report, case, explore
+from bothends.explorer.pytest_plugin import Survives
 
 
 @event("order.created", version=2, key=lambda e: e.order_id, topic="orders.events", strict=True)
@@ -116,3 +118,13 @@ def without_context(all: list[Bare]) -> None: ...
 
 assert_type(set_based, Callable[[list[Created], BatchContext[Session]], int])
 assert_type(with_session, Callable[[Created, Context[Session]], int])
+
+
+@case
+def no_events() -> list[object]:
+    return []
+
+
+def explored(service: Service, survives: Survives) -> list[Finding]:
+    assert_type(survives(service), Report)
+    return list(assert_type(explore(service, no_events()), Report).findings)

@@ -38,8 +38,7 @@ def project(tmp_path: Path) -> Path:
     """The programs as they lie in a user's folder."""
     for name in USERS:
         shutil.copy(PROGRAMS / name, tmp_path / name)
-    for name in ("right.py", "old_names.py"):
-        shutil.copy(Path(__file__).with_name(name), tmp_path / name)
+    shutil.copy(Path(__file__).with_name("right.py"), tmp_path)
     return tmp_path
 
 

@@ -146,7 +146,7 @@ def _declared(service: Service) -> list[EventType]:
         for handler in consumer.handlers.values()
         if consumer.saga is None or handler.event.type in consumer.saga.messages
     ]
-    for event in events:
+    for event in events + [consumer.saga.state for consumer in service.consumers.values() if consumer.saga is not None]:
         check_upcasters(event)
     events += [event for module in modules + imported for event in _events_in(module)]
     files = {module.__name__: file for module in modules if (file := getattr(module, "__file__", None))}

@@ -208,9 +208,10 @@ def _consumer_risks(consumer: Consumer, broker: Broker | None) -> Iterator[Confi
     if not consumer.handlers:
         fix = "list the handlers' module in Service(..., include=[...])"
         yield ConfigurationRisk("error", "no-handler", "the consumer has no handler", fix)
-    for handler in consumer.handlers.values():
+    states = [] if consumer.saga is None else [consumer.saga.state]
+    for event in states + [handler.event for handler in consumer.handlers.values()]:
         try:
-            check_upcasters(handler.event)
+            check_upcasters(event)
         except ConfigError as error:
             yield _error("upcaster", error)
     if (assumed := find_assumed_topic(consumer)) is not None:

@@ -435,13 +435,6 @@ SECTIONS: dict[str, tuple[ProblemKind, ...]] = {
             alert="never",
         ),
         ProblemKind(
-            "retry_mode_ignored",
-            'A consumer declares `Retry(mode="block")`, which has no effect.',
-            "Remove `mode=`, and give messages that must stay in order the same key.",
-            level="warning",
-            alert="never",
-        ),
-        ProblemKind(
             "late",
             "A due message [has waited too long](#failing-and-late).",
             "The warning says where the message waits. Start more workers, raise the limit, or repair the unavailable system.",

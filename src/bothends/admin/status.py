@@ -181,7 +181,6 @@ class _AppStatusBuilder:
         }
         places = {**full_names, service.name: service.name} | ({OUTBOX: f"outbox {service.name}"} if with_outbox else {})
         self._warnings += database.ask(warnings.stored(database.store.admin, places))
-        self._warnings += warnings.declared(app.settings[service.name].group_prefix, app.declared(service.name))
 
     def _add_ignored_types(self, service: Service, database: AdminDatabase, consumers: Sequence[ConsumerStatus]) -> None:
         """Adds the findings and warnings about events that were ignored although a live worker handles their type."""

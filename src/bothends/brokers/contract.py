@@ -6,14 +6,12 @@ One thread at a time calls the methods of an object. Every wait has a limit. An 
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, runtime_checkable
+from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
 
 from bothends.base.events import queue_of
-from bothends.compat import moved, warn_at_reading
 from bothends.core.retention import TopicRetention
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import PublishError
@@ -191,16 +189,9 @@ class Features(NamedTuple):
     """Records below an offset can be removed at any time, not only by the topic's retention."""
     queues: bool = False
     """Consumers can read queues that other programs fill, as the topic ``queue:NAME``. It has no positions."""
-    repeated_headers: bool = True
-    topics: bool = True
-    cross_process: bool = True
-    """These three are deprecated, and without effect."""
     positions: bool = True
     """Topics are logs, which can be read from any position. Without positions, each consumer has a queue for each of its topics
     (see ``Queues``), and ``lag``, ``starts``, ``set_position`` and ``read`` raise ConfigError."""
-
-
-warn_at_reading(Features, "repeated_headers", "topics", "cross_process")
 
 
 @dataclass(frozen=True, slots=True)
@@ -475,7 +466,3 @@ def queues_for(broker: Broker, topic: str) -> Queues | None:
         return None
     queues: Queues | None = getattr(broker, "queues", None)
     return queues
-
-
-if not TYPE_CHECKING:
-    __getattr__ = functools.partial(moved, __name__)

@@ -14,7 +14,7 @@ from collections.abc import Container, Sequence
 from typing import Any
 from urllib.parse import urlsplit
 
-from bothends.brokers.contract import DatabaseId, Features, Outgoing, Partition, StartAt
+from bothends.brokers.contract import DatabaseId, Outgoing, Partition, StartAt
 from bothends.brokers.log.broker import LogBroker
 from bothends.brokers.log.log import (
     ConsumerGroupMember,
@@ -281,8 +281,6 @@ _OPENING = threading.Lock()
 
 class MemoryBroker(LogBroker):
     """Opens ``memory://name``. The same name is the same log everywhere in this process."""
-
-    features = Features(cross_process=False)
 
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url)

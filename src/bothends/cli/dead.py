@@ -34,7 +34,6 @@ from bothends.cli.output import (
     say,
     table,
 )
-from bothends.compat import json_fields
 from bothends.core.display import amount, describe_dead_letters, duration
 from bothends.engine.repairs import redrive_jobs
 from bothends.engine.repairs.audit import AuditActor
@@ -172,7 +171,7 @@ def show_(
         database, shown = _find_dead_letter([database for database, _ in app_console.places_of_letters(consumer, service)], id_)
         declared, foreign = app_console.declared(shown["consumer"]), not app_console.declares(database, shown["consumer"])
     if json:
-        as_json(json_fields.of_dead_letter(shown))
+        as_json(shown)
     else:
         runbook = declared.runbook if declared is not None else None
         print_letter(shown, runbook, undeclared_in=app_console.app.name if foreign else None, options=app_options(app_))

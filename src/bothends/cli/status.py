@@ -22,7 +22,6 @@ from bothends.cli.dead import ConsumerOption, Limit
 from bothends.cli.limits import describe_wait
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import app_options, as_json, copyable, echo, note, say, table
-from bothends.compat import json_fields
 from bothends.core import consequences
 from bothends.core.display import amount, duration, size
 from bothends.core.sources import POLLING_IS_NORMAL, is_normal_reason, shown_reason
@@ -52,7 +51,7 @@ def status(app: AppArgument = None, app_option: AppOption = None, service: Servi
         keeps = any(declared.outbox_keep is not None for declared in app_console.app.services)
     found = ProblemWatch(app_console.app, status_hooks(), service).look(numbers)
     if json:
-        as_json(json_fields.of_status({**numbers, "warnings": list(map(as_finding, found.warnings)), "muted": found.muted}))
+        as_json({**numbers, "warnings": list(map(as_finding, found.warnings)), "muted": found.muted})
         return
     for outbox in numbers["outboxes"]:
         if "error" in outbox:

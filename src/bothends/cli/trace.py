@@ -21,7 +21,6 @@ from bothends.admin.story_lines import (
 from bothends.admin.trace import Entry, LogSearch
 from bothends.cli.options import AppOption, Json, ServiceOption
 from bothends.cli.output import CliUsageError, as_json, copyable, echo, note, progress, say, with_app
-from bothends.compat import json_fields
 from bothends.core.display import parse
 
 SHOWN_MAX = 20
@@ -58,7 +57,7 @@ def trace(
         if search.errors and (json or not search.searched):
             raise search.errors[0]
         if json and event_id is not None:
-            as_json(json_fields.of_trace(with_unfinished(search.tree(event_id)["trace"])))
+            as_json(with_unfinished(search.tree(event_id)["trace"]))
         elif json:
             as_json([{**e._asdict(), "trace": with_unfinished(search.tree(e.id)["trace"])} for e in events[-SHOWN_MAX:]])
             if len(events) > SHOWN_MAX:

@@ -32,7 +32,7 @@ from datetime import datetime
 from itertools import islice
 from typing import Any, Literal
 
-from bothends.compat.moved_modules import recorded_path
+from bothends.core.error_paths import stored_path
 from bothends.core.error_texts import ERROR_MAX, attribute_of, describe_error, plain, text_of, traceback_of
 from bothends.core.retry import DELAY_MAX_S, Retry
 from bothends.errors import HandlerEndedTransaction, NotSent, Permanent, RetryAfter, Transient, Unavailable, Undecodable
@@ -223,7 +223,7 @@ def fingerprint(error: BaseException, reason: str) -> str:
 
 
 def class_path(error: BaseException) -> str:
-    return recorded_path(type(error))
+    return stored_path(type(error))
 
 
 def fingerprint_of_reason(reason: str, detail: str = "") -> str:

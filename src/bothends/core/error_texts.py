@@ -14,7 +14,7 @@ from textwrap import indent
 from types import FrameType
 from typing import NamedTuple
 
-from bothends.compat.moved_modules import recorded_path
+from bothends.core.error_paths import stored_path
 from bothends.core.redaction import SEARCHED_MAX
 from bothends.errors import BothendsError, Unavailable
 
@@ -152,7 +152,7 @@ def _notes(error: BaseException) -> list[object]:
 
 def _last_lines(error: BaseException, hide: Callable[[str], str]) -> str:
     error_class = type(error)
-    name = error_class.__qualname__ if error_class.__module__ in ("builtins", "__main__") else recorded_path(error_class)
+    name = error_class.__qualname__ if error_class.__module__ in ("builtins", "__main__") else stored_path(error_class)
     text, *notes = (hide(text_of(part)) for part in (error, *_notes(error)))
     return _cut("\n".join([_named(name, text), *notes]), TRACEBACK_MAX) + "\n"
 

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import KW_ONLY, dataclass, field
+from dataclasses import KW_ONLY, dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
-from bothends.compat.retry_mode import NOT_GIVEN, with_mode
 from bothends.core.backoff import Backoff
 from bothends.core.limits import find_mistake_in_by
 
@@ -20,7 +19,6 @@ DELAY_MAX_S = 7 * 24 * 3600.0
 """The longest delay of any policy and of ``RetryAfter``: seven days."""
 
 
-@with_mode
 @dataclass(frozen=True)
 class Retry:
     """A retry policy, which defines how often and when a failed message is retried.
@@ -48,7 +46,6 @@ class Retry:
         by: An event field's name such as ``"tenant_id"``, or a function that takes the event, whose value identifies the host
             that a message calls. An outage then delays only the messages with the same value. The default is the ``by`` of the
             handler's limit.
-        mode: Deprecated; it has no effect.
 
     Raises:
         ValueError: If a number is out of range, if ``by`` is invalid, or if an entry of ``unavailable`` is not an exception
@@ -67,7 +64,6 @@ class Retry:
     unavailable: Sequence[type[Exception]] = ()
     patience_s: float = 86_400.0
     by: By | None = None
-    mode: Literal["park", "block", "topic"] = field(default=NOT_GIVEN, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         if self.attempts is not None and (isinstance(self.attempts, bool) or self.attempts < 1):

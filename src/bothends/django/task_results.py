@@ -16,6 +16,7 @@ from django.db import connections, transaction
 from django.utils import timezone
 
 from bothends.base.contexts import refuse_in_replayable
+from bothends.core.error_paths import importable_path
 from bothends.core.start_markers import is_run_in_progress
 from bothends.django import task_calls
 from bothends.django.conf import configured, project_service
@@ -176,9 +177,12 @@ def _result(task: Task[..., Any], row: tasks.TaskCallRow, progress: tasks.Django
 
 
 def errors_of(runs: Sequence[Mapping[str, Any]]) -> list[TaskError]:
-    """Returns the errors of the failed runs in a history."""
+    """Returns the errors of the failed runs in a history. Django imports an error's class by its path."""
     return [
-        TaskError(exception_class_path=run.get("class", "builtins.Exception"), traceback=run.get("traceback") or run["error"])
+        TaskError(
+            exception_class_path=importable_path(run.get("class", "builtins.Exception")),
+            traceback=run.get("traceback") or run["error"],
+        )
         for run in runs
     ]
 

@@ -170,6 +170,8 @@ def _scout(simulation: CheckerSimulation) -> None:
 def _opened(simulation: CheckerSimulation) -> Iterator[None]:
     with ExitStack() as stack:
         for service in simulation.services:
+            for consumer in service.consumers.values():
+                consumer.check_versions()
             stack.enter_context(service.outbox.kept())
             stack.enter_context(asking_through(service, RefusingRequestCaller()))
         stack.enter_context(simulation.opened())

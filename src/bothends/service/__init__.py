@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Literal, cast, overload
@@ -18,7 +17,6 @@ from bothends.base.config.resolving import broker_url
 from bothends.base.config.settings import Source
 from bothends.base.events import check_consumer_name, topic_of
 from bothends.base.versions import chain, check_upcasters
-from bothends.compat import successor, upcasters, warn
 from bothends.core.limits import Limit, limits_of
 from bothends.core.redaction import Redactor, Rule
 from bothends.core.retention import retry_horizon_s
@@ -270,20 +268,12 @@ class Consumer:
         return build_on_dead_decorator(self, event)
 
     def check_versions(self) -> None:
-        """Raises ConfigError if the upcasters of a handled event skip a version, or if an event does not fit its codec. Workers
-        call this method."""
+        """Raises ConfigError if the upcasters of a handled event skip a version, or if an event does not fit its codec.
+        Workers, the test kit and the explorer call this method before they handle a message."""
         if self.saga is not None:
             self.saga.check()
         for handler in self.handlers.values():
-            if not upcasters.reads_older_as_is(handler.event):
-                check_upcasters(handler.event)
-            elif upcasters.warn_once(handler.event):
-                _log.warning(
-                    "no_upcaster",
-                    type=handler.event.type,
-                    effect="older versions are read as the handler's version",
-                    do="write an upcaster, or add oldest=True to its @event",
-                )
+            check_upcasters(handler.event)
             for event in chain(handler.event, "up"):
                 if event.codec is not None:
                     format_of(event)
@@ -741,11 +731,6 @@ class Service:
         The list is empty if the relay and workers are ready, or if they run in other processes.
         """
         return [] if self.embedded is None else self.embedded()
-
-    def running(self, *, relay: bool = True, workers: bool = True) -> AbstractAsyncContextManager[None]:
-        """Deprecated: use ``bothends.running(service, relay=..., workers=...)``."""
-        warn("Service.running()")
-        return cast("AbstractAsyncContextManager[None]", successor("bothends.running")(self, relay=relay, workers=workers))
 
 
 def check_receivers(services: Sequence[Service]) -> None:

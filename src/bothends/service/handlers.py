@@ -9,13 +9,13 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol, overload
 
 from bothends.base.events import EventType, describe
-from bothends.compat.sync_wrappers import runs_coroutines
 from bothends.core.limits import By, Limit, read_field
 from bothends.core.retry import Retry
 from bothends.core.signatures import class_named_by, signature_of
 from bothends.errors import ConfigError
 from bothends.message import Message
 from bothends.service.jobs import JobRun
+from bothends.service.sync_wrappers import runs_coroutines
 
 if TYPE_CHECKING:
     from bothends.base.contexts import AsyncBatchContext, AsyncContext, BatchContext, Context

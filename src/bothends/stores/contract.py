@@ -28,12 +28,10 @@ For all of them:
 
 from __future__ import annotations
 
-import functools
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Protocol
 
-from bothends.compat import moved
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError
 from bothends.stores.common.effects import ExternalCallSteps
@@ -245,7 +243,3 @@ class Store(ABC):
         """Opens a replication connection that reads the database's write-ahead log. Raises ConfigError without such a log, and
         ReplicationFailed."""
         _without_log()
-
-
-if not TYPE_CHECKING:
-    __getattr__ = functools.partial(moved, __name__)

@@ -67,7 +67,7 @@ class Shop:
                 return
 
         if as_command:
-            declare = command("order.placed", version=2, key="order", receiver=self.desk.service.name, topic=TOPIC)
+            declare = command("order.placed", version=2, oldest=True, key="order", receiver=self.desk.service.name, topic=TOPIC)
             event = declare(make_dataclass("Charge", [("order", str)]))
         handler = coroutine if self.is_async else plain
         self.desk.declare(handler, effects=effects, event=event, retry=Retry(attempts=attempts), **options)

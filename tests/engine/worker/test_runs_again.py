@@ -20,7 +20,7 @@ from tests.engine.worker.test_sessions import deliver_async
 SQLITE = pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 
 
-@event("order.priced", version=2, key="order", topic=TOPIC)
+@event("order.priced", version=2, oldest=True, key="order", topic=TOPIC)
 @dataclass
 class Priced:
     order: str

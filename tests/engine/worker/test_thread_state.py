@@ -40,7 +40,7 @@ def test_a_handler_does_not_see_the_tenant_that_another_consumer_has_selected(pr
 def test_coroutine_handlers_of_two_consumers_use_different_threads_for_decoding_and_blocking_calls(process):
     decoding, blocking = [], []
 
-    @event("order.placed", version=2, key="order", topic=TOPIC)
+    @event("order.placed", version=2, oldest=True, key="order", topic=TOPIC)
     @dataclass
     class Noted:
         order: str

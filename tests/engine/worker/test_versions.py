@@ -169,7 +169,7 @@ def test_an_envelope_without_a_version_field_keeps_the_version() -> None:
 
 
 def test_a_consumer_without_an_upcaster_reads_its_own_version_beside_an_older_body(desk: Desk) -> None:
-    euros, cents, alone = version(1, amount=int), version(2, amount=int), version(2, amount=int)
+    euros, cents, alone = version(1, amount=int), version(2, amount=int), version(2, oldest=True, amount=int)
     downcast(cents, euros)(lambda new: euros(new.order, new.amount // 100))
     assert desk.declare(lambda _: None, event=alone).read(published(desk, "1", cents("o1", 200)))[0].event == alone("o1", 200)
 

@@ -13,7 +13,6 @@ from bothends.base.codecs.foreign import json_in_string
 from bothends.base.codecs.json import codec_for, encode, encode_for_redaction
 from bothends.base.events import EventType, Tombstone
 from bothends.base.versions import chain
-from bothends.compat.upcasters import reads_older_as_is
 from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import quote_error
 from bothends.core.redaction import VERSION_HEADER
@@ -52,11 +51,8 @@ def encode_all_versions(event: object, declared: EventType) -> tuple[object, int
     return event, oldest.version, [*headers, (_BODY_HASH, _hash(encode(event)))]
 
 
-def event_of(message: Message, wanted: EventType, *, answer: bool = False) -> object:
-    """Returns the event in ``message`` as the version ``wanted``, None for a tombstone, or ``DROPPED``. Raises Undecodable.
-
-    The ``answer`` to a request is never read as a newer version than it has.
-    """
+def event_of(message: Message, wanted: EventType) -> object:
+    """Returns the event in ``message`` as the version ``wanted``, None for a tombstone, or ``DROPPED``. Raises Undecodable."""
     written = message.version or 1
     if message.body is None:
         return None
@@ -65,8 +61,6 @@ def event_of(message: Message, wanted: EventType, *, answer: bool = False) -> ob
         newer = headers.get(f"{VERSION_HEADER}{wanted.version}")
         if newer is not None and headers.get(_BODY_HASH) == _hash(message.body):
             return read_version(newer, headers, wanted.cls, wanted.version)
-        if not answer and reads_older_as_is(wanted):
-            written = wanted.version
     if written >= wanted.version or (message.version is None and "up" not in wanted.casts):  # no version: the oldest
         if wanted.codec is not None:
             return read(as_json(message.body, message.headers, message.content_type, wanted), message.headers, wanted.cls)
@@ -86,7 +80,7 @@ def event_of(message: Message, wanted: EventType, *, answer: bool = False) -> ob
             "write a function with @upcast, then redrive",
             reason="schema",
         )
-    old = event_of(message, cast.older, answer=answer)
+    old = event_of(message, cast.older)
     if old is DROPPED:
         return DROPPED
     name = f"the upcaster of {message.type} to version {wanted.version}"

@@ -7,20 +7,18 @@ groups are stored in the database of each consumer (``groups.py``).
 
 from __future__ import annotations
 
-import functools
 import math
 import time
 import uuid
 from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import TYPE_CHECKING, Annotated, NamedTuple, Protocol, runtime_checkable
+from typing import Annotated, NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition, StartAt
 from bothends.brokers.notes import NoteId
-from bothends.compat import moved
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import Record, RecordPosition
@@ -384,7 +382,3 @@ def check_claim(group: str, owner: DatabaseId | None, mine: DatabaseId | None) -
         "group_prefix (BOTHENDS_GROUP_PREFIX) or its service another name. If the database was moved, upgraded or restored, "
         "stop all workers of the group, then start them once with --adopt"
     )
-
-
-if not TYPE_CHECKING:
-    __getattr__ = functools.partial(moved, __name__)

@@ -11,13 +11,11 @@ or denied.
 
 from __future__ import annotations
 
-import functools
 import hashlib
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, runtime_checkable
+from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
 
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition, QueueState, Resource, TopicState
-from bothends.compat import moved
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import PublishError
 from bothends.message import Record
@@ -231,7 +229,3 @@ class Server(Protocol):
     def resources(self, topic: str, groups: Sequence[str]) -> list[Resource]: ...
 
     def close(self) -> None: ...
-
-
-if not TYPE_CHECKING:
-    __getattr__ = functools.partial(moved, __name__)

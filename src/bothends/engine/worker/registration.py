@@ -19,7 +19,6 @@ from bothends.base.config.urls import address_of
 from bothends.base.registry import ConfluentRegistryClient
 from bothends.brokers.contract import Broker, DatabaseId, Lag, StartAt
 from bothends.brokers.queue.subscription import check_consumer
-from bothends.compat.retry_mode import asks_to_block
 from bothends.core import consequences
 from bothends.engine.handling.running.sqlalchemy_orm import check_factory
 from bothends.engine.repairs.inbox_retention import keep_from_windows, note_purgeable
@@ -148,14 +147,6 @@ def check_configuration(
     check_factory(consumer)
     consumer.check_versions()
     warn_of_assumed_topic(consumer)
-    if asks_to_block(consumer.retry):
-        _log.warning(
-            "retry_mode_ignored",
-            consumer=consumer.name,
-            mode="block",
-            effect="a failed message blocks only its own key, not its partition",
-            do="give messages that must stay in order the same key, and remove mode=",
-        )
 
 
 def register(

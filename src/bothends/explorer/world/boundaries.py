@@ -124,8 +124,6 @@ class FaultBoundary:
     durable: bool = False
     """Whether the action has an effect that a crash does not undo."""
     where: SourceLocation | None = None
-    detail: Mapping[str, str] = field(default_factory=dict)
-    """Always empty. It is kept because earlier releases exposed it."""
     call: RecordedExternalCall | None = None
     on_commit: bool = False
     """Whether the user's code causes the action after the handler has returned."""

@@ -240,7 +240,7 @@ class RequestReplyCall:
         version = reply.version if reply.type else None
         body, headers = split_mark(reply.body)
         message = Message(self.id, self.source, expected.type, headers=headers, body=body, version=version)
-        answer = event_of(message, expected, answer=True)
+        answer = event_of(message, expected)
         if answer is DROPPED:
             raise Undecodable(f"an upcaster dropped the reply to {named}; the upcaster must return a value", reason="schema")
         return answer

@@ -1,2 +1,2 @@
 """Implements ``Service.saga``: a consumer whose handlers advance saga instances. The parts that run above the engine are in
-``bothends.sagas``: deadlines, the search, and the operators' commands."""
+``bothends.features.sagas``: deadlines, the search, and the operators' commands."""

@@ -97,8 +97,9 @@ class SagaDefinition:
         return (*{topic_of(event, self.service): None for event in self.events}, self.replies)
 
     def check(self) -> None:
-        """Validates the complete saga declaration. Raises ConfigError if the state lacks an upcaster."""
-        check_upcasters(self.state)
+        """Validates the complete saga declaration. Raises ConfigError if the state or a message lacks an upcaster."""
+        for declared in (self.state, *self.messages.values()):
+            check_upcasters(declared)
 
     def is_own(self, event: object) -> bool:
         """Returns whether the saga's ``accepts`` filter lets ``event`` through. Raises ConfigError if the filter returns no

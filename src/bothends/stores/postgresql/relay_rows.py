@@ -25,7 +25,6 @@ from bothends.core.spans import SPAN_WIDTH, SPANS_MAX, LateOutboxRanges
 from bothends.stores.common.held import columns_of, delayed_rows, flag_of, held_rows, holding
 from bothends.stores.postgresql import rotation
 from bothends.stores.postgresql.dialect import PostgresqlAdminSteps
-from bothends.stores.postgresql.rotation import CHILD_ROWS as CHILD_ROWS  # conformance tests of 0.2.0 import it from here
 from bothends.stores.steps import Sql, Steps
 
 ME = "me as materialized (select id from {s}.relays where id = :me for key share)"

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import functools
 import hashlib
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 import pytest
 
 from bothends.base.codecs.outbox_rows import OutboxRow, outbox_row
-from bothends.compat import moved, warn
 from bothends.core.lanes import LANES
 from bothends.core.relay_rules import (
     FetchedOutboxPage,
@@ -23,6 +21,7 @@ from bothends.core.relay_rules import (
     mask_of,
     merge,
 )
+from bothends.errors import ConfigError
 from bothends.stores import Store
 from bothends.stores.common.leases import RelayLeaseRenewalResult
 from bothends.stores.connection import Connection
@@ -71,7 +70,7 @@ _EMPTIED = (
 
 def concerns[Test: Callable[..., None]](**capabilities: bool) -> Callable[[Test], Test]:
     """Marks a conformance test as applying only to stores whose dialect has these capabilities. Suites for other stores omit
-    the test, and so do suites that declare no dialect."""
+    the test."""
 
     def mark(test: Test) -> Test:
         test.capabilities = capabilities  # type: ignore[attr-defined]
@@ -263,15 +262,15 @@ class StoreConformanceBase:
         for base in cls.__bases__:
             conditional_tests = getattr(base, "_partial", {}) | conditional_tests
         cls._partial = conditional_tests
-        undeclared = cls.dialect is None and hasattr(cls, "store")
-        if undeclared and conditional_tests and cls.__name__.startswith("Test"):
-            warn("StoreConformance without dialect")
+        if cls.dialect is None:
+            if conditional_tests and hasattr(cls, "store") and cls.__name__.startswith("Test"):
+                raise ConfigError(
+                    f"{cls.__name__} does not declare its store's dialect, which decides which tests apply; add "
+                    "`dialect = MyStore.dialect` to the class"
+                )
+            return
         for name, test in conditional_tests.items():
-            fits = (
-                not undeclared
-                if cls.dialect is None
-                else all(getattr(cls.dialect, capability) is value for capability, value in test.capabilities.items())
-            )
+            fits = all(getattr(cls.dialect, capability) is value for capability, value in test.capabilities.items())
             setattr(cls, name, test if fits else None)
 
     @pytest.fixture(autouse=True)
@@ -374,10 +373,7 @@ class StoreConformanceBase:
         known = work.do(work.store.inbox.known(consumer, [("shop", id)]))
         return known[("shop", id)].state if known else None
 
-    def lease(self, work: Work, consumer: int, worker: str = "d1", most: int = 10, *, drainer: str | None = None) -> list[Any]:
-        if drainer is not None:
-            warn("StoreConformance.lease(drainer=)")
-            worker = drainer
+    def lease(self, work: Work, consumer: int, worker: str = "d1", most: int = 10) -> list[Any]:
         with work.transaction():
             return list(work.do(work.store.inbox.lease_due(consumer, worker, lease_s=LEASE_S, most=most)))
 
@@ -387,15 +383,3 @@ class StoreConformanceBase:
 
     def forward(self, work: Work, seconds: float) -> None:
         work.transact(clock_forward(work.store, seconds))
-
-    @staticmethod
-    def made(body: object = b"x", **more: Any) -> OutboxRow:
-        """Deprecated: use ``added``."""
-        warn("StoreConformance.made()")
-        return added(body=body, **more)
-
-
-if TYPE_CHECKING:
-    letter = message
-else:
-    __getattr__ = functools.partial(moved, __name__)

@@ -256,11 +256,6 @@ class InboxConformance(StoreConformanceBase):
         assert session is None or work.do(sessions.find_lock_wait([session], 0.0)) is None, "an ended session waits for no lock"
         assert self.process(work, consumer, "m1", lock_timeout_ms=None) == {("shop", "m1")}
 
-    def session_number(self, work: Work) -> int:
-        """Raises ``TypeError``. A subclass could return the server's id for a connection here, but the suite no longer needs it
-        because sessions are identified by name."""
-        raise TypeError(f"{type(self).__name__} does not say by which number the server knows a connection")
-
     @concerns(many_writers=True)
     def test_two_workers_that_start_a_consumer_get_one_row(self, work: Work, workers: Workers) -> None:
         """Fails: two workers of one consumer have an inbox each, and each message has its effect twice."""

@@ -1,1 +1,0 @@
-"""Deprecated: holds the old import path ``bothends.operating.embedding``."""
