@@ -1,13 +1,12 @@
-"""Records what each release of ``releases.toml`` lacks: its surface and its stored data. ``make release`` runs it."""
+"""Records what each release of ``releases.toml`` lacks: its stored data and its checksums. ``make release`` runs it."""
 
 import os
 import sys
 
-from tests.conftest import fresh_database
+from tests.releases import checksums, formats
 from tests.releases.listed import RELEASES, has_history
 from tests.releases.rolling import record as groups_file
 from tests.releases.stored import record as stored
-from tests.releases.surface import formats, lines, recording
 
 _SERVER = "BOTHENDS_TEST_POSTGRESQL_URL"
 
@@ -18,11 +17,10 @@ def main() -> None:
     if _SERVER not in os.environ:
         sys.exit(f"recording needs PostgreSQL, and {_SERVER} is not set; `make services` says why")
     for release in RELEASES:
-        if not lines.path_of(release).exists():
-            if wrong := formats.wrong_in_line(release, recording.found(release.tree(), "declared")):
-                sys.exit("\n".join(wrong))
-            with fresh_database(os.environ[_SERVER]) as database:
-                lines.path_of(release).write_text(lines.written(recording.of_release(release, database)))
+        is_new = not (stored.DATA / release.commit).exists()
+        if is_new and (wrong := formats.wrong_in_line(release, release.tree())):
+            sys.exit("\n".join(wrong))
+        checksums.record(release)
         stored.record(release)
         groups_file.record(release)
         print(f"{release} ({release.version}) is recorded")

@@ -1,1 +1,1 @@
-"""Records the public surface of each release as ``<commit>.txt``, and compares today's with it."""
+"""Describes everything that a program can use of bothends, and compares that surface with ``snapshot.txt``."""

@@ -1,28 +1,24 @@
-"""Prints the surface of the bothends that is imported: ``python -m tests.releases.surface PART [RECORDING ...]``.
+"""Regenerates ``snapshot.txt``: ``python -m tests.releases.surface``. Starts the tests' PostgreSQL server if it has no URL."""
 
-PART is ``declared``, ``json``, or ``listed`` for the Python names of ``public.txt`` alone. With recordings, the Python names
-are those that they have. Without, they are those of ``public.txt``, or what the pages name in a release before that list.
-"""
+import os
+import shlex
+import subprocess
 
-import sys
-from pathlib import Path
+from tests.conftest import fresh_database
+from tests.releases.listed import ROOT
+from tests.releases.surface import lines, recording
 
-import bothends
-from tests.releases.surface import declared, lines, project, public, python
+_SERVER = "BOTHENDS_TEST_POSTGRESQL_URL"
 
-part, *recordings = sys.argv[1:]
-tree = Path(bothends.__file__).parents[2]
-if part == "json":
-    from tests.releases.surface import story
 
-    surface = story.told()
-else:
-    project.set_up()
-    surface = {} if part == "listed" else declared.declared(tree) | project.offered()
-    if recordings:
-        surface |= python.looked_up(lines.read("".join(Path(one).read_text() for one in recordings)))
-    elif (tree / public.FILE).exists():
-        surface |= python.of_list(public.listed(tree))
-    else:
-        surface |= python.recorded(python.named_in(tree))
-print(lines.written(surface), end="")
+def server_url() -> str:
+    if _SERVER in os.environ:
+        return os.environ[_SERVER]
+    exports = subprocess.check_output([ROOT / "scripts" / "services", "up", "postgresql"], text=True)
+    return dict(word.split("=", 1) for word in shlex.split(exports) if "=" in word)[_SERVER]
+
+
+if __name__ == "__main__":
+    with fresh_database(server_url()) as database:
+        today = recording.found("declared") | recording.found("json", database=database)
+    lines.SNAPSHOT.write_text(lines.written(lines.with_types_of_nulls(today, lines.snapshot())))

@@ -1,21 +1,27 @@
-"""Describes what the imported bothends declares: commands, settings, URL schemes, extras, routes, metrics and formats."""
+"""Describes what bothends declares: commands, settings, URL schemes, extras, routes, metrics and formats."""
 
-import hashlib
-import importlib
 import tomllib
 from collections.abc import Iterator
 from contextlib import suppress
-from pathlib import Path
 from typing import Literal, get_args, get_origin, get_type_hints
 
 import msgspec
 import typer.main
 
 import bothends
+from bothends.admin.forecasting import TimeToLimitForecast
+from bothends.base.config import urls
+from bothends.base.config.settings import DECLARED
 from bothends.brokers import open_broker
+from bothends.brokers.embedded_formats import FORMAT
+from bothends.cli.commands import build
+from bothends.stores.schema import migrations
+from bothends.telemetry import metrics
+from bothends.web.dashboard import Dashboard
+from bothends.web.routes import ROUTES
+from tests.releases.listed import ROOT
 from tests.releases.surface.lines import Surface
 
-_PACKAGE = Path(bothends.__file__).parent
 _URLS = {
     "embedded": "embedded:///events.db",
     "redis": "redis://broker.invalid",
@@ -46,45 +52,22 @@ _OPTIONS = [
 """Those that bothends reads itself. Kafka and PostgreSQL are not asked: they hand any other option to their client, later."""
 
 
-def declared(tree: Path) -> Surface:
-    project = tomllib.loads((tree / "pyproject.toml").read_text())["project"]
+def declared() -> Surface:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     installed = [
         *(f"extra {name}" for name in project["optional-dependencies"] if name not in ("test", "docs", "dev")),
         *(f"script {name}" for name in project["scripts"]),
     ]
-    version = project.get("version") or bothends.__version__
-    return {name: set() for name in installed} | commands() | _settings() | routes() | _metrics() | _formats(version)
+    return {name: set() for name in installed} | commands() | _settings() | routes() | _metrics() | _formats()
 
 
-def _module(*names: str):
-    """Returns the first of these modules that this release has, or None."""
-    there = [name for name in names if (_PACKAGE / f"{name.replace('.', '/')}.py").exists()]
-    return importlib.import_module(f"bothends.{there[0]}") if there else None
-
-
-def _formats(version: str) -> Surface:
-    """Returns what a line of ``releases.toml`` says, and each migration's checksum. Two formats have no number in the code."""
-    migrations = _PACKAGE / "stores" / "migrations"
-    embedded = _module("brokers.embedded_formats", "brokers.embedded.file", "brokers.embedded")
-    formats = {
-        "version": version,
-        "tables": len(_module("stores.schema").migrations("postgresql")),
-        "embedded_log": getattr(embedded, "FORMAT", None) or embedded._FORMAT,
-        "groups_file": (migrations / "sqlite" / "groups.sql").exists(),
-        "contract_files": bool(_module("admin.contracts")),
-    }
-    files = [*migrations.glob("postgresql/*.sql"), *migrations.glob("sqlite/*.sql")]
-    named = {f"{file.parent.name}/{file.name}": file for file in files}
-    named |= {f"django/{file.name}": file for file in _PACKAGE.glob("django/migrations/[0-9]*.py")}
-    named |= {f"broker/{file.name}": file for file in _PACKAGE.glob("stores/postgresql/log_tables*.sql")}
-    return {f"format {name}": {str(value)} for name, value in formats.items()} | {
-        f"migration {name}": {f"sha256={hashlib.sha256(file.read_bytes()).hexdigest()[:16]}"} for name, file in named.items()
-    }
+def _formats() -> Surface:
+    """Returns what a line of ``releases.toml`` says. Two formats have no number in the code, and are left out."""
+    formats = {"version": bothends.__version__, "tables": len(migrations("postgresql")), "embedded_log": FORMAT}
+    return {f"format {name}": {str(value)} for name, value in formats.items()}
 
 
 def commands() -> Surface:
-    from bothends.cli.commands import build
-
     return dict(_command("command bothends", typer.main.get_command(build())))
 
 
@@ -110,15 +93,14 @@ def _command(name: str, command) -> Iterator[tuple[str, set[str]]]:
 def _settings() -> Surface:
     """Each setting is also a key of TOML and a variable, under a name that follows from its own."""
     surface: Surface = {}
-    for name, row in _module("base.config.settings", "config.settings", "settings").DECLARED.items():
+    for name, row in DECLARED.items():
         limits = {f"{limit}={value}" for limit, value in [("min", row.low), ("max", row.high)] if value is not None}
         kinds = {row.kind.__name__, *(["int"] if row.kind is float else [])}
         surface[f"setting {name}"] = kinds | limits | {f"takes={choice}" for choice in row.choices}
-    urls = _module("base.config.urls", "config.urls", "urls")
     return (
         surface
         | {f"scheme {name}": set() for name in (*urls.DATABASES, *urls.BROKERS)}
-        | {f"scheme {name}": set(_options(name)) for name in _URLS if name in urls.BROKERS}
+        | {f"scheme {name}": set(_options(name)) for name in _URLS}
     )
 
 
@@ -132,16 +114,15 @@ def _options(scheme: str) -> Iterator[str]:
 
 
 def _metrics() -> Surface:
-    metrics = _module("telemetry.metrics")
     return {
         f"metric bothends_{name}": {metric.kind, *(f"label={label}" for label in metric.labels.split())}
-        for name, metric in (metrics.OF_PROCESSES | metrics.OF_DATABASES if metrics else {}).items()
+        for name, metric in (metrics.OF_PROCESSES | metrics.OF_DATABASES).items()
     }
 
 
 def routes() -> Surface:
     surface: Surface = {}
-    for route in getattr(_module("web.routes"), "ROUTES", ()):
+    for route in ROUTES:
         name = f"route {route.method} {route.path}"
         surface[name] = {"call", route.format}
         takes = msgspec.json.schema(route.takes)["$defs"][route.takes.__name__]
@@ -151,16 +132,11 @@ def routes() -> Surface:
         if route.format == "json":
             schema = msgspec.json.schema(route.answer)
             surface |= {f"{name} {path}": set() for path in _fields(schema, schema.get("$defs", {}), "")}
-    if surface:
-        dashboard = _module("web.dashboard").Dashboard(None, None)
-        for route in dashboard.router.routes[:-1]:  # the last one answers that there is no such page
-            for method in route.methods - {"HEAD"}:
-                surface.setdefault(f"route {method} {route.path}", set())
-        # A forecast needs a trend of ten seconds, so no story shows one.
-        forecasting = _module("admin.forecasting")
-        forecast = forecasting.TimeToLimitForecast if forecasting else _module("admin.outlook").Forecast
-        surface |= {f"route GET /api/status .forecasts[].{name}": set() for name in forecast._fields}
-    return surface
+    for route in Dashboard(None, None).router.routes[:-1]:  # the last one answers that there is no such page
+        for method in route.methods - {"HEAD"}:
+            surface.setdefault(f"route {method} {route.path}", set())
+    # A forecast needs a trend of ten seconds, so no story shows one.
+    return surface | {f"route GET /api/status .forecasts[].{name}": set() for name in TimeToLimitForecast._fields}
 
 
 def _fields(schema: dict, definitions: dict, path: str) -> Iterator[str]:

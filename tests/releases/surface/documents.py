@@ -1,4 +1,4 @@
-"""Runs commands and routes of the imported bothends, and notes the fields of their JSON with their types."""
+"""Runs commands and routes, and notes the fields of their JSON with their types."""
 
 import io
 import json
@@ -19,11 +19,6 @@ class Documents:
         self.surface: Surface = {}
         self._commands = commands()
 
-    def has(self, line: str) -> bool:
-        """Returns whether this release has the command and its flags."""
-        name = f"command bothends {self._verb(line)}"
-        return name in self._commands and all(f"{name}({flag})" in self._commands for flag in re.findall(r"--[\w-]+", line))
-
     def answer(self, line: str):
         """Runs a command with ``--json``, and returns its document."""
         name = f"command bothends {self._verb(line)}"
@@ -33,9 +28,7 @@ class Documents:
         return json.loads(out.getvalue())
 
     def command(self, line: str, when: str = "", *, only: str = ""):
-        """Notes the fields of a command, if this release has it. ``when`` tells its forms apart."""
-        if not self.has(line):
-            return None
+        """Notes the fields of a command. ``when`` tells its forms apart."""
         document = self.answer(line)
         self.note(" ".join(["bothends", self._verb(line), *re.findall(r"--[\w-]+", line), *when.split()]), document, only=only)
         return document
@@ -68,4 +61,4 @@ def _place(entry) -> str:
     """Returns where an entry of a trace was found, since each place has fields of its own."""
     if not isinstance(entry, dict) or not {"service", "source", "at"} <= entry.keys():
         return ""
-    return "_".join(re.findall(r"\w+", entry.get("where") or entry.get("place") or ""))
+    return "_".join(re.findall(r"\w+", entry.get("where") or ""))

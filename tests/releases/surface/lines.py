@@ -4,19 +4,11 @@ A surface has one line for each thing that a program can use: its kind, its name
 parentheses is an input of the name before them, as in ``python bothends.Retry(attempts): keyword optional``.
 """
 
-import re
 from pathlib import Path
 
 Surface = dict[str, set[str]]
 
-_INPUT = re.compile(r"(.*)\([^()]+\)")
-_LIMITS = {"min": float.__le__, "max": float.__ge__}
-_RENAMED = {"python bothends.testing.conformance.stores.StoreConformance.lease(drainer)": "worker"}
-"""Parameters that have left their position to a successor with the same meaning, and its name."""
-
-
-def path_of(release) -> Path:
-    return Path(__file__).with_name(f"{release}.txt")
+SNAPSHOT = Path(__file__).with_name("snapshot.txt")
 
 
 def written(surface: Surface) -> str:
@@ -27,41 +19,18 @@ def read(text: str) -> Surface:
     return {name: set(facts.split()) for name, _, facts in (line.partition(": ") for line in text.splitlines())}
 
 
-def breaks(then: Surface, now: Surface) -> list[str]:
-    """Says what a program that was written for ``then`` can no longer rely on. Additions are no break."""
-    found, gone = [], then.keys() - now.keys()
-    for name, facts in then.items():
-        if name in gone:
-            if not any(name[: part.start()] in gone for part in re.finditer(r"[ .(\[]|->", name)):
-                found.append(f"{name} is gone")
-        elif lost := sorted(fact for fact in facts if not _holds(fact, now[name] | _as_renamed(name, now))):
-            found.append(f"{name} is no longer {', '.join(lost)} (today: {' '.join(sorted(now[name]))})")
-        elif demands := sorted(fact for fact in now[name] if _is_new_demand(fact, facts)):
-            found.append(f"{name} is now {', '.join(demands)}")
-    for name, facts in now.items():
-        owner = _INPUT.fullmatch(name)
-        if owner and name not in then and "optional" not in facts and "call" in then.get(owner[1], ()):
-            found.append(f"{name} is new and required")
-    return sorted(found)
+def snapshot() -> Surface:
+    return read(SNAPSHOT.read_text())
 
 
-def _is_new_demand(fact: str, then: set[str]) -> bool:
-    """Says whether the fact is a first limit or list of choices, or makes a function of a value."""
-    kind = fact.partition("=")[0]
-    return kind in ("sync", "async", "takes", *_LIMITS) and not any(one.partition("=")[0] == kind for one in then)
+def with_types_of_nulls(surface: Surface, other: Surface) -> Surface:
+    """Gives each JSON field that was only seen as null the types that it has in ``other``. Whether a rate or an estimate is
+    null depends on timing."""
+    return surface | {name: other.get(name, facts) for name, facts in surface.items() if name.startswith("json ") and not facts}
 
 
-def _as_renamed(name: str, now: Surface) -> set[str]:
-    """Returns the position of the parameter that has taken the place of ``name``."""
-    return _positions(now.get(f"{name.rpartition('(')[0]}({_RENAMED.get(name)})", set()))
-
-
-def _positions(facts: set[str]) -> set[str]:
-    return {fact for fact in facts if fact.startswith("position=")}
-
-
-def _holds(fact: str, today: set[str]) -> bool:
-    kind, _, limit = fact.partition("=")
-    if kind in _LIMITS:
-        return all(_LIMITS[kind](float(one.partition("=")[2]), float(limit)) for one in today if one.startswith(f"{kind}="))
-    return fact in today or (kind == "type" and not today)  # null has no type
+def differences(before: Surface, after: Surface) -> list[str]:
+    """Returns the lines that only one of the surfaces has, marked with ``-`` or ``+`` as in a diff."""
+    old = set(written(with_types_of_nulls(before, after)).splitlines())
+    new = set(written(with_types_of_nulls(after, before)).splitlines())
+    return [f"{'-' if line in old else '+'} {line}" for line in sorted(old ^ new)]

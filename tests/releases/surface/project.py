@@ -1,8 +1,12 @@
 """Sets up a Django project in this process, and describes what the app ``bothends.django`` offers to one."""
 
 import re
-from importlib import import_module
 from pathlib import Path
+
+import django
+from django.apps import apps
+from django.conf import settings
+from django.core.management import get_commands
 
 import bothends
 from tests.releases.surface.lines import Surface
@@ -11,30 +15,19 @@ _APP = Path(bothends.__file__).with_name("django")
 
 
 def set_up() -> None:
-    """Some names exist only in a project. Does nothing for a release without the app."""
-    if _APP.is_dir():
-        import django
-        from django.conf import settings
-
-        settings.configure(
-            INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes", "bothends.django"],
-            DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "project.db"}},
-            BOTHENDS={"SERVICE": "project"},
-        )
-        django.setup()
+    """Some names exist only in a project."""
+    settings.configure(
+        INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes", "bothends.django"],
+        DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "project.db"}},
+        BOTHENDS={"SERVICE": "project"},
+    )
+    django.setup()
 
 
 def offered() -> Surface:
     """Returns management commands, keys of the settings, permissions, names of URLs and ids of system checks."""
-    if not _APP.is_dir():
-        return {}
-    from django.apps import apps
-    from django.core.management import get_commands
+    from bothends.django import conf, task_options, urls
 
-    from bothends.django import conf, task_backend, urls
-
-    # Up to 0.2.0 the backend has its options itself.
-    options = getattr(task_backend, "_OPTIONS", None) or import_module("bothends.django.task_options")._OF_BACKENDS
     app = apps.get_app_config("bothends")
     names = [
         *(f"command {name}" for name, owner in get_commands().items() if owner == app.name),
@@ -45,5 +38,6 @@ def offered() -> Surface:
         *(f"check {name}" for name in re.findall(r"\bbothends\.[EW]\d+", (_APP / "checks.py").read_text())),
     ]
     return {f"django {name}": set() for name in names} | {
-        f"django setting TASKS[OPTIONS][{key}]": {kind.__name__ for kind in kinds} for key, kinds in options.items()
+        f"django setting TASKS[OPTIONS][{key}]": {kind.__name__ for kind in kinds}
+        for key, kinds in task_options._OF_BACKENDS.items()
     }

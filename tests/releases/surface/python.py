@@ -1,4 +1,4 @@
-"""Describes the Python surface of the bothends that is imported.
+"""Describes the Python surface of bothends.
 
 ``a.b->c`` is the member ``c`` of what ``a.b`` holds, returns or passes to a callback, whatever that type is called.
 """
@@ -12,20 +12,13 @@ import inspect
 import pkgutil
 import re
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from pathlib import Path
 
 from tests.releases.surface.lines import Surface
 from tests.releases.surface.public import MADE
 
-_ALWAYS = (
-    "bothends",
-    "bothends.testing.conformance.stores.StoreConformance",
-    "bothends.testing.conformance.brokers.BrokerConformance",
-)
 _PROTOCOL = re.compile(r"__(call|a?enter|a?exit|a?iter|await|len|getitem|contains|bool)__")
-_ADAPTERS = ("bothends.stores", "bothends.brokers", "bothends.testing.conformance")
-"""Adapters live in this repository, so the types that these names lead to are its own affair."""
 _OBJECTS = ("bothends.django.outbox", "bothends.django.inbox", "bothends.django.timers")
 """Objects whose classes have no public name."""
 _MISSING = object()
@@ -45,14 +38,6 @@ def names_in(text: str) -> set[str]:
     return names
 
 
-def named_in(tree: Path) -> list[str]:
-    """Returns what was public in a release without ``public.txt``: what its README, pages and examples name, with the
-    ``__all__`` of each module among that."""
-    names = {*_ALWAYS, *names_in("\n".join(texts_of(tree).values()))}
-    names = {name for name in names if is_in_module(name)}  # not the file bothends.toml
-    return sorted(names | {f"{name}.{one}" for name in names for one in getattr(_find(name), "__all__", ())})
-
-
 def of_list(listed: dict[str, list[str]]) -> Surface:
     """Describes the names and members of ``public.txt`` that exist, and nothing else."""
     surface: Surface = {}
@@ -64,51 +49,6 @@ def of_list(listed: dict[str, list[str]]) -> Surface:
                 line: facts for line, facts in described.items() if line.partition("(")[0] != own
             }
         surface |= {line: facts for line, facts in described.items() if line.partition("(")[0] in {own, *wanted}}
-    return surface
-
-
-def recorded(names: list[str]) -> Surface:
-    """Describes ``names``, and each type that they lead to, once and by the shortest way."""
-    surface: Surface = {}
-    seen = {found for name in names if inspect.isclass(found := _find(name))}
-    ways = list(names)
-    for way in ways:
-        surface |= _described(way)
-        for member, types in _leads(way):
-            if not types <= seen:
-                seen |= types
-                ways.append(f"{member}->")
-    for name in _made_by_calls(names):
-        surface = {line: facts for line, facts in surface.items() if not line.startswith(f"python {name}(")}
-        surface[f"python {name}"].discard("call")
-    return surface
-
-
-def _made_by_calls(names: list[str]) -> list[str]:
-    """Returns the classes that programs get from a call, as ``Consumer``, and do not make. Anybody makes a frozen value."""
-    made = {one for name in names for one in _types_of_call(_find(name))} | {
-        one
-        for name in names
-        for owner in _classes(name)
-        for member in members_of(owner)
-        for one in _types_of_call(getattr(owner, member, None))
-        if one not in owner.__mro__
-    }
-    return [name for name in names if any(one in made and not _is_frozen(one) for one in _classes(name))]
-
-
-def _is_frozen(owner: type) -> bool:
-    options = getattr(owner, "__dataclass_params__", None) or getattr(owner, "__struct_config__", None)
-    return issubclass(owner, tuple) or getattr(options, "frozen", False)
-
-
-def looked_up(then: Surface) -> Surface:
-    """Describes what ``then`` has, as a program finds it: so a name counts that only ``__getattr__`` gives."""
-    surface: Surface = {}
-    for line in then:
-        kind, _, name = line.partition(" ")
-        if kind == "python" and "(" not in name and line not in surface:
-            surface |= _described(name.rpartition("->")[0] + "->" if "->" in name else name)
     return surface
 
 
@@ -135,15 +75,6 @@ def _classes(way: str) -> list[type]:
     if owners := _classes(before):
         return sorted({one for owner in owners for one in _types_of_member(owner, member)}, key=repr)
     return [] if "->" in name else sorted(_types_of_call(_find(name)), key=repr)
-
-
-def _leads(way: str) -> Iterator[tuple[str, set[type]]]:
-    if way.startswith(_ADAPTERS):
-        return
-    if not way.endswith("->") and not inspect.isclass(_find(way)):
-        yield way, _types_of_call(_find(way))
-    for owner in _classes(way):
-        yield from ((joined(way, member), _types_of_member(owner, member)) for member in members_of(owner))
 
 
 def joined(way: str, member: str) -> str:

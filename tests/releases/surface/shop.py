@@ -1,19 +1,11 @@
-"""The application whose troubles fill the JSON documents. It runs on every release, and uses what each one has."""
+"""The application whose troubles fill the JSON documents."""
 
 import os
 from dataclasses import dataclass
 from datetime import timedelta
 
-import bothends
-from bothends import Permanent, Retry, RetryAfter, Service, event
-
-try:
-    from bothends.explorer import case, recorded
-except ImportError:
-    from bothends.testing import case, recorded
-
-ASKS = hasattr(bothends, "command")
-"""Whether the release has commands. Jobs, sequences and ``Service.inbox`` came with them."""
+from bothends import Permanent, Retry, RetryAfter, Service, command, event
+from bothends.explorer import case, recorded
 
 
 @event("order.placed", key="order", topic="shop.events")
@@ -42,7 +34,7 @@ shop = Service(
     database=os.environ["SHOP_DATABASE"],
     broker="embedded:///events.db",
     relay_source="wal",
-    **({"replies": "shop.replies"} if ASKS else {}),
+    replies="shop.replies",
 )
 
 
@@ -62,23 +54,24 @@ def one_order(connection):
     return [Placed("checked")]
 
 
-if ASKS:
+@command("stock.count", topic="shop.commands", receiver="warehouse")
+@dataclass(frozen=True)
+class Count:
+    product: str
 
-    @bothends.command("stock.count", topic="shop.commands", receiver="warehouse")
-    @dataclass(frozen=True)
-    class Count:
-        product: str
 
-    @event("order.changed", key="order", topic="shop.changes", sequence="version")
-    @dataclass(frozen=True)
-    class Changed:
-        order: str
-        version: int
+@event("order.changed", key="order", topic="shop.changes", sequence="version")
+@dataclass(frozen=True)
+class Changed:
+    order: str
+    version: int
 
-    @shop.consumer("history").handle(Changed)  # without an owner, so that `doctor` has a finding
-    def remember(changed: Changed) -> None:
-        pass
 
-    @shop.job("tidy", every=timedelta(days=366), owner="team")
-    def tidy(run, ctx) -> None:
-        pass
+@shop.consumer("history").handle(Changed)  # without an owner, so that `doctor` has a finding
+def remember(changed: Changed) -> None:
+    pass
+
+
+@shop.job("tidy", every=timedelta(days=366), owner="team")
+def tidy(run, ctx) -> None:
+    pass

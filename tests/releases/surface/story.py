@@ -23,18 +23,12 @@ import msgspec
 import psycopg
 
 import bothends
+from bothends.base.ids import derived_id
+from bothends.demo.report import DemoResult
 from tests.releases.surface import shop
 from tests.releases.surface.documents import Documents
 from tests.releases.surface.lines import Surface
 from tests.waiting import HANG_S, until
-
-try:
-    from bothends.base.ids import derived_id
-    from bothends.demo import report
-except ImportError:  # up to 0.3.0
-    from bothends.ids import derived_id
-
-    from bothends.demo import result as report
 
 _STOCK = "--consumer shop.stock"
 _DEAD = ("held", "edited", "redriven", "discarded", "in-job")
@@ -78,23 +72,16 @@ def told() -> Surface:
         _while_it_runs(found)
         _add_what_waits(connection)
     letters = {letter["key"]: letter for letter in found.answer("dead list")}
-    if found.has("metrics --port"):
-        found.note("alert", _alert())
+    found.note("alert", _alert())
     _reading(found, letters)
-    if found.has("running"):
-        _running(found)
-    if found.has("missing list"):
-        _losing(found)
+    _running(found)
+    _losing(found)
     _repairing(found, letters)
-    if found.has("limits list"):
-        _limiting(found)
-    if found.has("scheduled list"):
-        _steering(found)
-    if found.has("sagas list"):
-        _undoing(found)
-    if found.has("web"):
-        with _dashboard(found) as ask:
-            ask("/api/audit", "after repairs")
+    _limiting(found)
+    _steering(found)
+    _undoing(found)
+    with _dashboard(found) as ask:
+        ask("/api/audit", "after repairs")
     return found.surface
 
 
@@ -108,8 +95,7 @@ def _before_the_start(found: Documents) -> None:
         "contracts check",
     ):
         found.command(line)
-    demo = getattr(report, "DemoResult", None) or report.Result  # a run takes too long; this is what it prints
-    found.note("bothends demo", demo().to_json())
+    found.note("bothends demo", DemoResult().to_json())  # a run takes too long; this is what it prints
     for line in ("status", "schema status", "doctor"):
         found.command(line, "without tables")
     for line in ("schema apply", "schema status", "topics check", "topics create"):
@@ -131,9 +117,8 @@ def _add_troubles(connection) -> None:
         add(connection, shop.Placed(key, "later"), id=key)
     add(connection, shop.Placed("delayed"), id="delayed", delay=timedelta(days=1))
     add(connection, shop.Placed("stuck"), id="stuck", topic="missing.events")
-    if shop.ASKS:
-        add(connection, shop.Changed("early", 3))
-        shop.shop.inbox.add(connection, "loop", id="once")
+    add(connection, shop.Changed("early", 3))
+    shop.shop.inbox.add(connection, "loop", id="once")
     connection.commit()
 
 
@@ -143,9 +128,8 @@ def _add_what_waits(connection) -> None:
     shop.shop.outbox.add(connection, shop.Noted("waits"), id="waits")
     shop.shop.outbox.add(connection, shop.Noted("caused"), id=derived_id(shop.shop.source, "done", "shop.stock", 0))
     connection.commit()
-    if shop.ASKS:
-        with suppress(bothends.ReplyTimeout):
-            shop.shop.ask(shop.Count("nails"), reply=shop.Noted, timeout_s=0.001, id="asked")
+    with suppress(bothends.ReplyTimeout):
+        shop.shop.ask(shop.Count("nails"), reply=shop.Noted, timeout_s=0.001, id="asked")
 
 
 @contextmanager
@@ -179,25 +163,23 @@ def _line(output: Path, **wanted: str) -> dict:
 
 
 def _while_it_runs(found: Documents) -> None:
-    probes = found.has("run --metrics-port")
-    with _started("run", *(["--metrics-port", "0"] if probes else [])) as output:
+    with _started("run", "--metrics-port", "0") as output:
         for role in ("relay", "work"):
             ready = _line(output, event="ready", role=role)
             found.note("bothends run", ready)
             found.note(f"bothends {role}", ready)  # `run` has the children of these two commands
-        keys = len(_DEAD) + 2 + shop.ASKS
+        keys = len(_DEAD) + 3
         until(lambda: len(found.answer("keys list")) == keys and found.answer("keys list --outbox"), said=output.read_text)
         until(lambda: len(found.answer(f"keys show held {_STOCK}")["waiting"]) == 1, said=output.read_text)
         until(lambda: found.answer("status")["outboxes"][0]["slots"], said=output.read_text)
         found.command("status", "while it runs", only=".outboxes")
         found.command("keys list --outbox")
-        for path in ("/livez", "/readyz", "/metrics") if probes else ():
+        for path in ("/livez", "/readyz", "/metrics"):
             url = _line(output, event="metrics_served")["url"].replace("/metrics", path)
             found.surface |= {f"probe GET {path}": set()} if _is_there(url) else {}
-        if found.has("web"):
-            with _dashboard(found) as ask:
-                ask("/api/outbox", "while it runs")
-                until(lambda: ask("/api/consumer?consumer=shop.stock", "while it runs", only=".workers")["workers"])
+        with _dashboard(found) as ask:
+            ask("/api/outbox", "while it runs")
+            until(lambda: ask("/api/consumer?consumer=shop.stock", "while it runs", only=".workers")["workers"])
 
 
 def _is_there(url: str) -> bool:
@@ -265,7 +247,7 @@ def _reading(found: Documents, letters: dict[str, dict]) -> None:
     ):
         found.command(line)
     found.command("mute held_keys shop.stock --until 3d --reason known")
-    job = (found.command(f"dead redrive {letters['in-job']['id']} --detach") or {}).get("job")
+    job = found.command(f"dead redrive {letters['in-job']['id']} --detach")["job"]
     for line in (
         "status",
         "health",
@@ -287,8 +269,7 @@ def _reading(found: Documents, letters: dict[str, dict]) -> None:
         *(f"trace {id_}" for id_ in ("done", "held", "later", "delayed", "stuck", "waits")),
     ):
         found.command(line)
-    if found.has("web"):
-        _browsing(found, cause, letters["edited"]["id"], job)
+    _browsing(found, cause, letters["edited"]["id"], job)
     found.command(f"dead cancel {job}")
     found.command(f"dead release {cause}")
     found.command("unmute held_keys shop.stock")

@@ -11,7 +11,7 @@ from tests.releases.listed import ROOT
 from tests.releases.surface import public, python, recording
 
 LISTED = public.listed()
-_ADD = f"add it to {public.FILE} if it is meant to stay public permanently, or use another name"
+_ADD = f"add it to {public.FILE} if it is meant to be public, or use another name"
 _USUAL = {
     "bothends.Service": r"service",
     "bothends.Outbox": r"outbox",
@@ -26,11 +26,11 @@ _USUAL = {
 
 
 def test_every_listed_name_exists():
-    there = recording.found(ROOT, "listed")
+    there = recording.found("listed")
     lines = [name for name in LISTED if not name.endswith("->")]
     lines += [python.joined(name, one) for name, members in LISTED.items() for one in members if one != public.MADE]
     assert [line for line in lines if f"python {line}" not in there] == []
-    assert {name for name in there if "(" not in name} == {f"python {line}" for line in lines}, "a release records the list"
+    assert {name for name in there if "(" not in name} == {f"python {line}" for line in lines}, "the snapshot records the list"
     assert "python bothends.Service(name)" in there
     assert "call" not in there["python bothends.Consumer"], "programs do not call it, so its parameters may change"
     assert [name for name in there if name.startswith("python bothends.Consumer(")] == []
