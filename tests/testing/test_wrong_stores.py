@@ -65,6 +65,8 @@ class NumbersAlone(PostgresqlOutboxReader):
 class TestNumbersAlone(StoreConformanceBase):
     """With two writers it loses events."""
 
+    dialect = PostgresqlStore.dialect
+
     @pytest.fixture
     def store(self, url: str) -> Store:
         store = PostgresqlStore(url)

@@ -89,7 +89,7 @@ def test_each_name_is_there(name: str) -> None:
 
 def test_type_checkers_see_the_same_names() -> None:
     tree = ast.parse(Path(bothends.__file__).read_text())
-    seen = [alias.asname for node in ast.walk(tree) if isinstance(node, ast.ImportFrom) for alias in node.names if alias.asname]
+    seen = [alias.name for node in tree.body if isinstance(node, ast.ImportFrom) and node.is_lazy for alias in node.names]
     assert sorted(seen) == sorted(PUBLIC)
 
 
