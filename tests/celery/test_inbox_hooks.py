@@ -7,8 +7,6 @@ from bothends import ConfigError, Service
 from bothends.celery import install
 from tests.celery.test_inbox_tasks import declare, errors, nothing, succeeded
 
-__all__ = ["declare"]
-
 HOOKS = """
 import asyncio, uuid
 from celery.exceptions import MaxRetriesExceededError
@@ -27,13 +25,18 @@ def bill(tenant):
         raise OSError
     effect(f"billed {tenant}")
 
-shared_task(base=type("Together", (InboxTask, PerTenant), {}), name="together", typing=False)(effect)
+each = shared_task(inbox=True, name="each")(effect)
+
+@shared_task(inbox=True)
+def for_each_tenant():
+    for tenant in ("ada", "bob", "cy"):
+        each.delay(tenant)
 
 class Traced(Task):
     def before_start(self, id, args, kwargs):
         kwargs["trace"] = uuid.uuid4().hex
 
-@once(Traced)
+@shared_task(base=Traced, inbox=True)
 def traced(trace=None):
     effect("traced")
 
@@ -45,7 +48,7 @@ class InLoop(Task):
 async def awaits():
     pass
 
-@once(bind=True)
+@shared_task(bind=True, inbox=True)
 def gives_up(self):
     try:
         self.retry(max_retries=0)
@@ -54,13 +57,13 @@ def gives_up(self):
 """
 
 
-def test_code_around_the_task_never_makes_it_take_effect_twice(on_redis, declare):
+def test_code_around_the_task_never_makes_it_take_effect_twice(on_redis):
     project = on_redis
     declare(project, HOOKS)
     project.script("""
         for retries in range(2):
             bill.apply_async(task_id="bill", outbox=False)
-            app.tasks["together"].apply_async(task_id="together", outbox=False)
+            for_each_tenant.apply_async(task_id="for each", outbox=False)
             traced.apply_async(task_id="traced", outbox=False)
             gives_up.apply_async(task_id="gives_up", retries=retries, outbox=False)
         awaits.apply_async(outbox=False)
@@ -68,50 +71,14 @@ def test_code_around_the_task_never_makes_it_take_effect_twice(on_redis, declare
     """)
     project.worker("--pool", "solo")
     project.until(lambda: succeeded(project, "note"))
-    assert project.effects() == ["ada", "billed bob", "bob", "cy", "gave up", "last", "traced"]
+    assert (project.effects(), project.stored()) == (["billed bob", "gave up", "last", "traced"], ["each"] * 3)
     coroutine, *repeated = errors(project)
     assert "awaits returned a coroutine" in coroutine
     assert ["bill has already run" in error for error in repeated] == [True, True]
 
 
-UNPROTECTED = """
-import asyncio
-from bothends.celery import InboxTask
-
-class PerTenant(InboxTask):
-    def __call__(self):
-        for tenant in ("ada", "bob"):
-            self.run(tenant)
-
-class InLoop(InboxTask):
-    def __call__(self):
-        return asyncio.run(self.run())
-
-shared_task(base=PerTenant, name="bill", typing=False)(effect)
-
-@shared_task(base=InLoop)
-async def awaits():
-    await asyncio.to_thread(effect, "awaited")
-"""
-
-
-def test_an_inbox_task_whose_runs_cannot_be_protected_still_runs_and_says_so(on_redis):
-    project = on_redis
-    project.tasks(UNPROTECTED)
-    project.migrate()
-    project.script("""
-        for task in (app.tasks["bill"], awaits):
-            task.apply_async(outbox=False)
-        note.apply_async(["last"], outbox=False)
-    """)
-    project.worker("--pool", "solo")
-    project.until(lambda: succeeded(project, "note"))
-    assert (project.effects(), errors(project)) == (["ada", "awaited", "bob", "last"], [])
-    assert project.log().count("task_not_protected") == 2
-
-
 OTHER_ARGUMENTS = """
-@once(bind=True)
+@shared_task(bind=True, inbox=True)
 def pays(self, card):
     if not self.request.retries:
         raise self.retry(args=["second card"], countdown=0, outbox=False)
@@ -119,7 +86,7 @@ def pays(self, card):
 """
 
 
-def test_a_retry_with_other_arguments_is_the_same_call(on_redis, declare):
+def test_a_retry_with_other_arguments_is_the_same_call(on_redis):
     project = on_redis
     declare(project, OTHER_ARGUMENTS)
     project.script("pays.apply_async(['first card'], task_id='pays', outbox=False)")
@@ -137,12 +104,12 @@ class Polls(Task):
         if super().__call__() < 2:
             raise self.retry(countdown=0)
 
-@once(Polls, bind=True)
+@shared_task(base=Polls, bind=True, inbox=True)
 def polls(self):
     effect(f"poll {self.request.retries}")
     return self.request.retries
 
-@once(bind=True)
+@shared_task(bind=True, inbox=True)
 def on_commit(self):
     effect(f"on_commit {self.request.retries}")
     if not self.request.retries:
@@ -157,7 +124,7 @@ class RetriesErrors(Task):
         except ZeroDivisionError:
             raise self.retry(countdown=0)
 
-@once(RetriesErrors)
+@shared_task(base=RetriesErrors, inbox=True)
 def pays():
     effect("paid")
     transaction.on_commit(lambda: 1 / 0)
@@ -169,7 +136,7 @@ def last(self):
 """
 
 
-def test_a_retry_after_the_commit_runs_the_task_again_unless_an_error_caused_it(on_redis, declare):
+def test_a_retry_after_the_commit_runs_the_task_again_unless_an_error_caused_it(on_redis):
     project = on_redis
     declare(project, LATE_RETRIES)
     project.script("for task in (polls, on_commit, pays, last): task.apply_async(outbox=False)")

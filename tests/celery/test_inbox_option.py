@@ -1,4 +1,4 @@
-"""The task option ``inbox=True``. test_inbox_tasks.py tests what it shares with ``InboxTask``."""
+"""The task option ``inbox=True``. Its retries and outages are in test_inbox_tasks.py."""
 
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -64,7 +64,6 @@ def test_a_flask_task_keeps_its_context_and_takes_effect_once_for_its_id_and_arg
     project.worker(app="site_app:app", **variables)
     project.until(lambda: succeeded(project, "book") == 3)
     assert project.effects() == ["site direct", "site first", "site second"]
-    assert "task_base_displaced" not in project.log()
 
 
 @pytest.mark.parametrize("way", ["option", "annotation", "class"])

@@ -1,12 +1,9 @@
 """Tasks with the inbox whose code runs more than once for a message, or whose message is delivered more than once."""
 
-from tests.celery.test_inbox_hooks import UNPROTECTED
 from tests.celery.test_inbox_tasks import declare, errors, succeeded
 
-__all__ = ["declare"]
-
 CALLS_ITSELF = """
-@once(bind=True)
+@shared_task(bind=True, inbox=True)
 def walks(self, steps):
     effect(f"step {steps}")
     if steps:
@@ -14,7 +11,7 @@ def walks(self, steps):
 """
 
 
-def test_a_task_that_calls_itself_after_its_commit_runs(on_redis, declare):
+def test_a_task_that_calls_itself_after_its_commit_runs(on_redis):
     project = on_redis
     declare(project, CALLS_ITSELF)
     project.script("for _ in range(2): walks.apply_async([2], task_id='walks', outbox=False)")
@@ -24,7 +21,7 @@ def test_a_task_that_calls_itself_after_its_commit_runs(on_redis, declare):
 
 
 PICKLED = """
-@once()
+@shared_task(inbox=True)
 def prices():
     return {7: 100}
 
@@ -34,7 +31,7 @@ def charge(prices):
 """
 
 
-def test_a_redelivery_gives_the_next_task_the_same_argument_whatever_the_result_serializer(on_redis, declare):
+def test_a_redelivery_gives_the_next_task_the_same_argument_whatever_the_result_serializer(on_redis):
     project = on_redis
     project.settings("CELERY_TASK_SERIALIZER, CELERY_ACCEPT_CONTENT = 'pickle', ['json', 'pickle']")
     declare(project, PICKLED)
@@ -45,14 +42,3 @@ def test_a_redelivery_gives_the_next_task_the_same_argument_whatever_the_result_
     project.worker("--pool", "solo")
     project.until(lambda: succeeded(project, "charge") == 2)
     assert project.effects() == ["{7: 100}"]
-
-
-def test_health_warns_of_a_run_outside_the_inbox(on_redis):
-    project = on_redis
-    project.tasks(UNPROTECTED)
-    project.migrate()
-    project.script("awaits.apply_async(outbox=False)")
-    project.worker()
-    project.until(lambda: succeeded(project, "awaits"))
-    [warning] = project.json("health")["warnings"]
-    assert (warning["kind"], "shop.tasks.awaits" in warning["what"]) == ("task_not_protected", True)

@@ -4,45 +4,27 @@ from textwrap import dedent
 from types import SimpleNamespace
 
 import pytest
-from celery import Celery, Task
 from kombu import Queue
 
-from bothends.celery import InboxTask
-from bothends.celery.base_classes import displaced_base
 from bothends.celery.outages import wait_limit_s
 from tests.celery.test_workers import dead
 from tests.ports import reserved_port
 
-DECLARATIONS = {
-    "InboxTask": """
-        def once(*bases, **options):
-            return shared_task(base=type("Base", (*bases, InboxTask), {}), **options)
-    """,
-    "option": """
-        def once(*bases, **options):
-            return shared_task(base=bases[0] if bases else None, inbox=True, **options)
-    """,
-}
 IMPORTS = """
 import psycopg
 from celery import Task
 from celery.exceptions import Ignore
 from django.db import connection
-from bothends.celery import InboxTask, outages
+from bothends.celery import outages
 
 outages._PAUSE_S = 0.01
 """
 
 
-@pytest.fixture(params=DECLARATIONS)
-def declare(request):
-    """Returns a function that writes a project's tasks. They use the inbox through ``once(*bases, **options)``."""
-
-    def write(project, code):
-        project.tasks(IMPORTS + dedent(DECLARATIONS[request.param]) + dedent(code))
-        project.migrate()
-
-    return write
+def declare(project, code):
+    """Writes a project's tasks, and creates its tables."""
+    project.tasks(IMPORTS + dedent(code))
+    project.migrate()
 
 
 def succeeded(project, task):
@@ -67,13 +49,13 @@ class Atomic(Task):
         with transaction.atomic():
             return super().__call__(*args)
 
-@once(InContext, autoretry_for=[OSError], default_retry_delay=0)
+@shared_task(base=InContext, autoretry_for=[OSError], default_retry_delay=0, inbox=True)
 def book():
     effect("booked")
     if is_first("book"):
         raise OSError
 
-@once(Atomic, bind=True)
+@shared_task(base=Atomic, bind=True, inbox=True)
 def enclosed(self, retries):
     effect("enclosed")
     if retries:
@@ -81,7 +63,7 @@ def enclosed(self, retries):
 """
 
 
-def test_a_base_class_with_its_own_call_method_keeps_the_guarantee(on_redis, declare):
+def test_a_base_class_with_its_own_call_method_keeps_the_guarantee(on_redis):
     project = on_redis
     declare(project, BASE_CLASSES)
     project.script("""
@@ -102,7 +84,7 @@ def test_a_base_class_with_its_own_call_method_keeps_the_guarantee(on_redis, dec
 
 
 RETRIES = """
-@once()
+@shared_task(inbox=True)
 def book(name):
     is_first(name)
     effect(name)
@@ -113,11 +95,11 @@ class DiesAfterCommit(Task):
         if is_first("lost"):
             die()
 
-@once(DiesAfterCommit, default_retry_delay=0)
+@shared_task(base=DiesAfterCommit, default_retry_delay=0, inbox=True)
 def lost():
     effect("lost")
 
-@once(bind=True)
+@shared_task(bind=True, inbox=True)
 def polls(self, outbox):
     effect(f"poll {outbox} {self.request.retries}")
     if not self.request.retries:
@@ -126,14 +108,14 @@ def polls(self, outbox):
 """
 
 
-def test_a_call_takes_effect_once_whatever_its_retry_count(on_redis, declare):
+def test_a_call_takes_effect_once_whatever_its_retry_count(on_redis):
     """Celery 5.7 retries the task ``lost``, and earlier versions deliver its message again."""
     project = on_redis
     project.settings("CELERY_TASK_RETRY_ON_WORKER_LOST = True")
     declare(project, RETRIES)
     project.script("""
         from base64 import b64encode
-        with transaction.atomic():  # the row that release 0.4.0 writes
+        with transaction.atomic():  # a row in the form that release 0.4.0 has stored
             result = ["application/json", b64encode(b"[1, 2]").decode()]
             service.inbox.add(connection, "celery", source=book.name, id="old 0 0", result=result)
         for name, counts in [("old", [0]), ("rising", [0, 1]), ("falling", [1, 0])]:
@@ -151,12 +133,12 @@ def test_a_call_takes_effect_once_whatever_its_retry_count(on_redis, declare):
 
 
 FAILING_DATABASES = """
-@once(autoretry_for=[Exception], max_retries=2, default_retry_delay=0)
+@shared_task(autoretry_for=[Exception], max_retries=2, default_retry_delay=0, inbox=True)
 def reads_another(port):
     is_first("another")
     psycopg.connect(host="127.0.0.1", port=port)
 
-@once()
+@shared_task(inbox=True)
 def disconnects(names):
     name = names.pop()
     effect(name)
@@ -165,7 +147,7 @@ def disconnects(names):
 """
 
 
-def test_only_the_loss_of_its_own_connection_runs_a_task_again(on_redis, declare):
+def test_only_the_loss_of_its_own_connection_runs_a_task_again(on_redis):
     project = on_redis
     declare(project, FAILING_DATABASES)
     with reserved_port() as port:
@@ -177,7 +159,17 @@ def test_only_the_loss_of_its_own_connection_runs_a_task_again(on_redis, declare
     assert (project.effects(), len(dead(project))) == (["once"], 2)
 
 
-def test_an_outage_outlasts_the_delivery_limit_of_a_quorum_queue(on_rabbitmq, proxy_before, declare):
+WITHOUT_WAITING = """
+outages._WAIT_MAX_S = 0
+
+@shared_task(bind=True, inbox=True)
+def book(self):
+    effect(self.request.retries)
+    return [42]
+"""
+
+
+def test_an_outage_outlasts_the_delivery_limit_of_a_quorum_queue(on_rabbitmq, proxy_before):
     project = on_rabbitmq
     with project.connect() as connection:
         arguments = {"x-queue-type": "quorum", "x-delivery-limit": 3}
@@ -187,7 +179,7 @@ def test_an_outage_outlasts_the_delivery_limit_of_a_quorum_queue(on_rabbitmq, pr
         CELERY_TASK_QUEUES = [Queue(CELERY_TASK_DEFAULT_QUEUE, no_declare=True)]
         CELERY_WORKER_PREFETCH_MULTIPLIER = 0
     """)
-    declare(project, "outages._WAIT_MAX_S = 0\n@once(bind=True)\ndef book(self): effect(self.request.retries); return [42]")
+    declare(project, WITHOUT_WAITING)
     project.script("book.apply_async(link=total.s('then'), outbox=False)")
     proxy, _ = proxy_before(project.url)
     proxy.cut("server")
@@ -219,59 +211,23 @@ def nothing():
     pass
 
 
-class TenantTask(Task):
-    pass
-
-
-@pytest.mark.parametrize("way", ["task_cls", "assigned", "none"])
-def test_a_displaced_base_class_is_found_however_it_is_set(way):
-    with Celery(set_as_current=False, task_cls=TenantTask if way == "task_cls" else None) as app:
-        if way == "assigned":
-            app.Task = TenantTask
-        for name, base in [("plain", None), ("displaced", InboxTask), ("both", type("Both", (TenantTask, InboxTask), {}))]:
-            app.task(name=name, base=base, shared=False)(nothing)
-        assert displaced_base(app)[1] == ([] if way == "none" else ["displaced"])
-
-
-def test_the_worker_and_health_warn_of_a_displaced_base_class(on_redis):
-    project = on_redis
-    project.tasks("""
-        from celery import Task
-        from bothends.celery import InboxTask
-
-        class TenantTask(Task):
-            pass
-
-        app.Task = TenantTask
-        shared_task(base=InboxTask, name="book")(effect)
-    """)
-    project.migrate()
-    project.worker()
-    project.until(lambda: " ready." in project.log())
-    assert "task_base_displaced" in project.log()
-    [warning] = project.json("health")["warnings"]
-    assert warning["kind"] == "task_base_displaced"
-    assert "shop.tasks.TenantTask" in warning["what"]
-    assert warning["what"].endswith(": book")
-
-
 IDIOMS = """
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from decimal import Decimal as Unimported
 
-@once()
+@shared_task(inbox=True)
 def book(options: Unimported) -> Unimported:
     effect(options["name"])
 
-@once()
+@shared_task(inbox=True)
 def fail(name: Unimported):
     raise ValueError
 """
 
 
-def test_a_task_takes_a_frozendict_and_its_annotations_may_name_unimported_types(on_redis, declare):
+def test_a_task_takes_a_frozendict_and_its_annotations_may_name_unimported_types(on_redis):
     project = on_redis
     declare(project, IDIOMS)
     project.script("""

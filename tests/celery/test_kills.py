@@ -15,9 +15,7 @@ OUTAGE_KILLS = CALLS // 250
 """For so many of the kills, which are a second apart, the broker is cut off: 20 of them with 5,000 calls."""
 PREFETCH = 8
 ONCE = """
-from bothends.celery import InboxTask
-
-@shared_task(base=InboxTask, ignore_result=True)
+@shared_task(inbox=True, ignore_result=True)
 def once(name):
     effect(name)
     time.sleep(0.005)

@@ -4,7 +4,6 @@ import re
 
 LOCKING = """
 from celery.contrib.django.task import DjangoTask
-from bothends.celery import InboxTask
 
 locks = []
 
@@ -14,14 +13,14 @@ class LockInApplyAsync:
             locks.append(args[0])
             return super().apply_async(args, kwargs, **options)
 
-class Single(LockInApplyAsync, InboxTask): ...
+class Single(LockInApplyAsync, DjangoTask): ...
 
 class LockInDelay(DjangoTask):
     def delay(self, key):
         locks.append(key)
         return super().delay(key)
 
-@shared_task(base=Single)
+@shared_task(base=Single, inbox=True)
 def reindex(key): ...
 
 @shared_task(base=LockInDelay)

@@ -192,7 +192,7 @@ def test_a_call_outside_a_transaction_needs_neither_djangos_connection_nor_the_d
 
 def test_eager_mode_and_the_projects_own_tests_work_as_before(on_redis):
     project = on_redis
-    project.tasks("from bothends.celery import InboxTask\nonce = shared_task(base=InboxTask, name='once')(effect)")
+    project.tasks("once = shared_task(inbox=True, name='once')(effect)")
     project.write(
         "shop/tests.py",
         """

@@ -7,39 +7,39 @@ from tests.celery.project import APP
 from tests.celery.test_publishing import take
 
 ONCE = """
-from bothends.celery import InboxTask
+from celery import Task
 
-@shared_task(base=InboxTask)
+@shared_task(inbox=True)
 def dies_before_commit(name):
     effect(name)
     note.delay(f"child of {name}")
     if is_first(name):
         die()
 
-class DiesAfterCommit(InboxTask):
+class DiesAfterCommit(Task):
     def __call__(self, name):
         result = super().__call__(name)
         return die() if is_first(name) else result
 
-@shared_task(base=DiesAfterCommit)
+@shared_task(base=DiesAfterCommit, inbox=True)
 def dies_after_commit(name):
     effect(name)
     return [20, 22]
 
-@shared_task(base=InboxTask, bind=True)
+@shared_task(inbox=True, bind=True)
 def retries(self, name):
     effect(f"{name} {self.request.retries}")
     note.delay(f"child of {name} {self.request.retries}")
     if self.request.retries < 2:
         raise self.retry(countdown=0)
 
-@shared_task(base=InboxTask, bind=True, autoretry_for=[OSError], default_retry_delay=0)
+@shared_task(inbox=True, bind=True, autoretry_for=[OSError], default_retry_delay=0)
 def autoretries(self):
     effect(f"autoretries {self.request.retries}")
     if not self.request.retries:
         raise OSError
 
-@shared_task(base=InboxTask, bind=True)
+@shared_task(inbox=True, bind=True)
 def counts_down(self, number):
     effect(f"counts down {number}")
     if number:
@@ -172,7 +172,7 @@ def test_an_inbox_task_takes_effect_once(on_each_database):
 
 def test_an_inbox_task_waits_for_its_database(on_redis, proxy_before):
     project = on_redis
-    project.tasks("from bothends.celery import InboxTask\nonce = shared_task(base=InboxTask, name='once')(effect)")
+    project.tasks("once = shared_task(inbox=True, name='once')(effect)")
     project.migrate()
     project.script("once.apply_async(['after the outage'], outbox=False)")
     proxy, _ = proxy_before(project.url)
@@ -228,7 +228,7 @@ from celery import Celery
 from sqlalchemy import create_engine, text
 from sqlalchemy.orm import sessionmaker
 from bothends import Service
-from bothends.celery import InboxTask, install, use_transaction
+from bothends.celery import install, use_transaction
 import settings
 
 service = Service("plain", database=os.environ["DATABASE"])
@@ -237,7 +237,7 @@ app = Celery("plain")
 install(app, service)
 app.config_from_object(settings, namespace="CELERY")
 
-@app.task(base=InboxTask, bind=True, begin=Session.begin)
+@app.task(inbox=True, bind=True, begin=Session.begin)
 def book(self, name):
     self.tx.execute(text("insert into shop_effect (name, at) values (:name, now())"), {"name": name})
     if name == "session":

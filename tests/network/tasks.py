@@ -6,7 +6,7 @@ from celery import Celery
 from sqlalchemy import NullPool, create_engine
 from sqlalchemy.orm import sessionmaker
 
-from bothends.celery import InboxTask, install
+from bothends.celery import install
 from tests.network.shop import shop, take_effect
 
 # The application's own connections need their own TCP options.
@@ -19,6 +19,6 @@ app.conf.update(task_ignore_result=True, worker_enable_remote_control=False)
 install(app, shop)
 
 
-@app.task(base=InboxTask, bind=True, begin=Session.begin)
+@app.task(inbox=True, bind=True, begin=Session.begin)
 def ship(self, number: int, held: bool) -> None:
     take_effect(self.tx.connection().exec_driver_sql, number, held)

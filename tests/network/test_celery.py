@@ -1,4 +1,4 @@
-"""Celery calls pass through the outbox, and ``InboxTask`` runs them, while a server goes silent."""
+"""Celery calls pass through the outbox, and a task with ``inbox=True`` runs them, while a server goes silent."""
 
 import pytest
 

@@ -418,23 +418,6 @@ SECTIONS: dict[str, tuple[ProblemKind, ...]] = {
             alert="never",
         ),
         ProblemKind(
-            "task_base_displaced",
-            "A Celery task has `base=InboxTask`, and so [runs without the application's own base "
-            "class](celery.md#base-classes), which may select a tenant.",
-            "Use the task option `inbox=True` instead. The warning lasts for a day after your fix.",
-            level="warning",
-            alert="never",
-        ),
-        ProblemKind(
-            "task_not_protected",
-            "The class of an `InboxTask` has a `__call__` that awaits `run` or calls it several times, so the task [can take "
-            "effect twice](celery.md#base-classes).",
-            "Define the task with `def`, and make `InboxTask` its first base class. The warning lasts for a day after your "
-            "fix.",
-            level="warning",
-            alert="never",
-        ),
-        ProblemKind(
             "late",
             "A due message [has waited too long](#failing-and-late).",
             "The warning says where the message waits. Start more workers, raise the limit, or repair the unavailable system.",

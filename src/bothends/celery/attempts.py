@@ -2,13 +2,16 @@
 
 An attempt writes up to two rows, whose source is the task's name. Their ids are stored, so their form never changes:
 
-- ``TASK_ID RETRIES NESTING`` records that this attempt has ended. Release 0.4.0 reads and writes only this row.
-- ``TASK_ID - NESTING`` records that the call has taken effect, in whichever attempt. Celery's ``retry_on_worker_lost`` raises
-  the retry count even if the lost process had committed.
+- ``TASK_ID RETRIES NESTING HASH`` records that this attempt has ended.
+- ``TASK_ID - NESTING HASH`` records that the call has taken effect, in whichever attempt. Celery's ``retry_on_worker_lost``
+  raises the retry count even if the lost process had committed.
 
-``NESTING`` tells a task from its replacement, which has the same task id. With ``inbox=True``, a hash of the arguments follows.
+``NESTING`` tells a task from its replacement, which has the same task id. ``HASH`` is the hash of the arguments.
 A retry carries the hash of the first attempt in a header, since it may have other arguments.
 A retry that is requested after the commit starts a new round of the call, whose number follows the dash: ``-1``, ``-2``.
+
+The base class ``InboxTask`` of releases 0.4.0 and 0.5.0 stored these ids without ``HASH``, and in 0.4.0 only the first of them.
+Such a row counts for any arguments.
 """
 
 import inspect
@@ -51,7 +54,7 @@ _PASSED_ON: list[str] = []
 """The stored result of an attempt that has retried or replaced itself. Any other result is ``[content type, base64]``."""
 
 
-def run_once(task: Any, run: Callable[[], Any], *, by_arguments: bool = False) -> Any:
+def run_once(task: Any, run: Callable[[], Any]) -> Any:
     """Calls ``run``, which is the code of ``task``, in a transaction. For a duplicate it returns the stored result instead."""
     sender = sender_of(task.app)
     if sender is None:
@@ -66,18 +69,13 @@ def run_once(task: Any, run: Callable[[], Any], *, by_arguments: bool = False) -
         # Nothing tells such runs apart in the next delivery, in which their order or their failures may differ.
         raise ConfigError(
             f"{task.name} has already run for this message, and the inbox cannot record a second run, such as for another "
-            "tenant; call the task once for each run, or make InboxTask its first base class, so that all runs commit together"
+            "tenant; call the task once for each run, and pass the tenant as an argument"
         )
-    arguments = f" {_noted_hash(delivery) or hash_arguments(delivery.args, delivery.kwargs)}" if by_arguments else ""
+    arguments_hash = _noted_hash(delivery) or hash_arguments(delivery.args, delivery.kwargs)
     with switched_on(_IS_DELIVERING):
-        value = _InboxAttempt(task, sender, arguments).run(run)
+        value = _InboxAttempt(task, sender, arguments_hash).run(run)
     _HAS_RETURNED[delivery] = True
     return value
-
-
-def has_returned(task: Any) -> bool:
-    """Returns whether the task has already run to its end for the message that its worker is handling."""
-    return any(_HAS_RETURNED.get(request) for request in task.request_stack.stack)
 
 
 def _noted_hash(request: Any) -> str | None:
@@ -126,16 +124,13 @@ class _Duplicate(Exception):
 class _InboxAttempt:
     """One delivery of a task's message to a worker."""
 
-    def __init__(self, task: Any, sender: CeleryCallSender, arguments: str) -> None:
+    def __init__(self, task: Any, sender: CeleryCallSender, arguments_hash: str) -> None:
         self._task = task
         self._sender = sender
         self._inbox = sender.database.service.inbox
-        self._attempt_id, self._call_id = _row_ids(task.request, arguments)
-        # A first attempt rarely follows a later one. It saves this query, and finds the row when it tries to write it.
-        self._earlier_ids = [self._call_id] if task.request.retries else []
-        if arguments:  # the task may have been an InboxTask when this message was first delivered
-            attempt_id, call_id = _row_ids(task.request, "")
-            self._earlier_ids += [attempt_id, call_id] if task.request.retries else [attempt_id]
+        self._attempt_id, self._call_id = _row_ids(task.request, f" {arguments_hash}")
+        self._earlier_ids = [self._call_id, *_row_ids(task.request, "")]
+        """The rows of which any one shows that the task must not run: another attempt's, and those without a hash."""
         self._retries: list[StoredCeleryCall] = []
         self.has_retried = False
         self._has_started = False
@@ -187,9 +182,8 @@ class _InboxAttempt:
         with _transaction(self._task, self._sender) as tx:
             if not self._add(tx, self._attempt_id):
                 raise _Duplicate(self._attempt_id)
-            for id in self._earlier_ids:
-                if self._is_stored(tx, id):
-                    raise _Duplicate(id)
+            if (stored_id := self._find_stored(tx, self._earlier_ids)) is not None:
+                raise _Duplicate(stored_id)
             self._has_started = True
             try:
                 value = self._run_task(run)
@@ -212,8 +206,11 @@ class _InboxAttempt:
     def _add(self, tx: Any, id: str, **result: Any) -> bool:
         return self._inbox.add(tx, NAME, source=self._task.name, id=id, keep=_KEEP, **result)
 
-    def _is_stored(self, tx: Any, id: str) -> bool:
-        return self._inbox.state(NAME, source=self._task.name, id=id, tx=tx) != "unseen"
+    def _find_stored(self, tx: Any, ids: list[str]) -> str | None:
+        """Returns the first of these ids that has an inbox row. Call it after ``_add``."""
+        key = self._inbox._key(NAME, self._task.name, self._attempt_id)
+        stored = self._inbox._join(tx, lambda markers: markers.find_ids(key, ids), writes=False)
+        return next((id for id in ids if id in stored), None)
 
     def _store_retries(self) -> None:
         for retry in self._retries:
@@ -224,7 +221,7 @@ class _InboxAttempt:
         if isinstance(error, Retry) or fault_within(error) is not DatabaseErrorKind.UNAVAILABLE:
             return False
         try:
-            self._is_stored(tx, self._attempt_id)
+            self._find_stored(tx, [self._attempt_id])
         except Exception:  # each driver and ORM has its own error for a broken transaction
             return True
         return False

@@ -31,7 +31,7 @@ from bothends.stores.transactions import in_transaction
 NAME = "celery"
 """The name of the built-in consumer, and of the second broker."""
 KEEP_S = 7 * 86_400.0
-"""For how long copies of a call, and redeliveries of an ``InboxTask``, are recognised."""
+"""For how long copies of a call, and redeliveries to a task with ``inbox=True``, are recognised."""
 _ANSWER_S = 3.0
 _RETRY_AFTER_S = 5.0
 _BRIEF_WAIT_S = 0.1

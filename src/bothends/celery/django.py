@@ -10,7 +10,6 @@ from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from bothends.celery.commit_callbacks import noting_places, place_of_running_callback
-from bothends.celery.inbox_task import InboxTask
 from bothends.celery.overrides import find_call_override
 from bothends.celery.sending import IS_FOR_COMMIT, sender_of, switched_on
 from bothends.celery.transactions import CallerTransactions
@@ -104,6 +103,6 @@ def _joining(on_commit_method: Callable[..., None], name: str) -> Callable[..., 
     return method
 
 
-InboxTask.delay_on_commit = DjangoTask.delay_on_commit = _joining(DjangoTask.delay_on_commit, "delay")
-InboxTask.apply_async_on_commit = DjangoTask.apply_async_on_commit = _joining(DjangoTask.apply_async_on_commit, "apply_async")
+DjangoTask.delay_on_commit = _joining(DjangoTask.delay_on_commit, "delay")
+DjangoTask.apply_async_on_commit = _joining(DjangoTask.apply_async_on_commit, "apply_async")
 BaseDatabaseWrapper.on_commit = noting_places(BaseDatabaseWrapper.on_commit, _UncommittedCall)  # type: ignore[method-assign]

@@ -205,7 +205,7 @@ def _as_json(call: dict[str, Any], body: bytes) -> bytes:
 
 
 def _call_of(app: Any, message: Any) -> dict[str, Any]:
-    """Returns what ``send_task`` needs to call the task of ``message`` again. Release 0.4.0 redrives a dead letter that way."""
+    """Returns what ``send_task`` needs to call the task of ``message`` again. This is the body of its dead letter."""
     # Decode the body anew: in a pool of threads, the task may have changed the arguments that the message has cached.
     payload = serialization.loads(message.body, message.content_type, message.content_encoding, accept=message.accept)
     fields = message.headers or {}

@@ -112,9 +112,6 @@ class LossCheck:
     def _check_queue(self, queue: QueueWithCalls) -> Iterator[object]:
         now_s = self._read_clock()
         length = None if queue.is_busy else self._length_of(queue)
-        yield from self._repeat(
-            partial(checking.end_taken, self._database.store, self._database.inbox, queue.name, _ROWS_MAX), 1
-        )
         if length == 0:
             empty_s = self._empty_since_s.setdefault(queue.name, now_s)
             if now_s - empty_s >= intervals.EMPTY_FOR_S - intervals.CHECK_EVERY_S / 10 and self._may_judge():

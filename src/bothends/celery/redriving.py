@@ -40,7 +40,7 @@ def declare_consumer(app: Any, database: CeleryDatabase) -> None:
     def call_again(body: bytes, ctx: Any) -> None:
         # The content type is in the envelope, which nobody can edit. So an edited JSON body can never be read as a pickle.
         letter, body = ctx.message, bytes(body)
-        if not join(ctx.connection, lambda _: _redrive_row(app, database, letter, body)):  # 0.4.0 stored only the dead letter
+        if not join(ctx.connection, lambda _: _redrive_row(app, database, letter, body)):  # a letter of 0.4.0 has no row
             call = _decode(app, letter.content_type, body)
             if "args" not in call:
                 raise Permanent(

@@ -25,7 +25,7 @@ from bothends.errors import EffectNotAllowed, InvalidEvent
 from bothends.telemetry import logs
 
 RETRIES: ContextVar[list[StoredCeleryCall] | None] = ContextVar("bothends_celery_retries", default=None)
-"""While an ``InboxTask`` runs, collects its retries, which it commits even though its own writes are rolled back."""
+"""While a task with ``inbox=True`` runs, collects its retries, which commit even though its own writes are rolled back."""
 _IS_REPLACING = ContextVar("bothends_celery_replacing", default=False)
 IS_FOR_COMMIT = ContextVar("bothends_celery_on_commit", default=False)
 """While this is set, even a call that bypasses the outbox waits for the commit."""

@@ -81,7 +81,7 @@ class CallerTransactions:
         return None
 
     def begin(self, task: str) -> AbstractContextManager[Any]:
-        """Returns the transaction for an ``InboxTask`` that has no ``begin`` option."""
+        """Returns the transaction for a task with ``inbox=True`` that has no ``begin`` option."""
         raise ConfigError(f"{task} uses the inbox, but has no transaction; add begin=Session.begin, or begin=engine.begin")
 
 

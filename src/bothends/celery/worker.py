@@ -18,10 +18,9 @@ from kombu.utils.imports import symbol_by_name
 
 from bothends.celery import failures, revocations
 from bothends.celery.attempts import note_arguments, note_retrying
-from bothends.celery.base_classes import warn_of_displaced_base
 from bothends.celery.calls import CALL_HEADER, REVOKED_HEADERS
 from bothends.celery.database import CeleryDatabase
-from bothends.celery.inbox_task import InboxTask, guard_run, has_inbox_option
+from bothends.celery.inbox_task import guard_run, has_inbox_option
 from bothends.celery.requests import tracked_request_class
 from bothends.celery.sending import intercept_calls, note_replacing, sender_of
 from bothends.celery.tracking import CallTracker
@@ -74,10 +73,6 @@ class WorkerGuard:
                     task.Request = _noting_arguments(task.Request)
                 guard_run(task)  # Celery does not bind a task that was added directly to its registry
 
-    def check_base_class(self, sender: Any, **_: Any) -> None:
-        if self._is_guarded(sender.app):
-            warn_of_displaced_base(sender.app, self._database)
-
     def store_unknown(self, sender: Any, message: Any, name: str, **_: Any) -> None:
         if self._is_guarded(sender.app):
             self._store_unreadable(message, NotRegistered(name))
@@ -117,7 +112,7 @@ class WorkerGuard:
             self._guard_consumer(consumer)
             self._guard_new_tasks(app)  # a later receiver of ``worker_init``, or a bootstep, may have added some
         handle, tracker = start(app, consumer, **options), self._tracker
-        uses_inbox = isinstance(task, InboxTask) or has_inbox_option(task)
+        uses_inbox = has_inbox_option(task)
         has_own_strategy = task.Strategy != Task.Strategy
 
         def handle_unless_copy(message: Any, body: Any, ack: Callable[..., None], *args: Any, **kwargs: Any) -> Any:
@@ -149,7 +144,6 @@ def guard_workers(app: Any, database: CeleryDatabase) -> None:
     guard = WorkerGuard(app, database)
     signals.worker_init.connect(guard.guard_tasks, weak=False)
     signals.worker_process_init.connect(guard.guard_spawned_process, weak=False)
-    signals.worker_ready.connect(guard.check_base_class, weak=False)
     signals.task_unknown.connect(guard.store_unknown, weak=False)
     signals.worker_shutdown.connect(guard.stop, weak=False)
 

@@ -279,7 +279,7 @@ def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
             "older_releases_unsupported",
             effect=f"releases whose own schema version is below {oldest} must not use these tables, and the migration stops "
             "none of their processes",
-            do="stop the relays, workers and Celery workers of such releases; `bothends --version` shows that version as `tables`",
+            do="stop the relays, workers and Celery workers of such releases; see `tables` in their `bothends --version`",
         )
     return [name for name, _ in planned.steps]
 

@@ -19,7 +19,8 @@ from bothends.stores.celery_calls.rows import (
 )
 from bothends.stores.steps import Steps
 
-TAKEN = "taken by a worker of an earlier release"
+TAKEN = "its arrival is recorded only in the inbox"
+"""The note of a call that a worker has received without changing its row. Migration 15 writes it too."""
 _WORKERS_KEEP_S = 7 * 86_400.0
 _SENT = "from {s}.celery_calls where state = 'sent' and queue = :queue"
 
@@ -74,25 +75,12 @@ def read_queues(store: Store, most: int) -> Steps[list[str]]:
     return [queue for (queue,) in result.rows]
 
 
-def end_taken(store: Store, inbox: CallInbox, queue: str, most: int) -> Steps[int]:
-    """Ends those of a queue's oldest sent calls that have an inbox row, which is all that a worker of release 0.4.0 writes.
-    Returns their number."""
-    oldest = yield store.admin.sql(f"select id {_SENT} order by deadline limit {most:d}", queue=queue)
-    if not (taken := (yield from find_taken(store, inbox, [id for (id,) in oldest.rows]))):
-        return 0
-    ended = yield from store.admin.change_returning(
-        f"update {{s}}.celery_calls set {END} where id {{text:ids}} "
-        "and state not in ('waiting', 'held', 'arrived', 'started', 'dead', 'ended')",
-        returning="1",
-        ids=store.admin.values(taken),
-        note=TAKEN,
-        keep_s=ENDED_KEEP_S,
-    )
-    return len(ended.rows)
-
-
 def find_taken(store: Store, inbox: CallInbox, ids: Sequence[str]) -> Steps[set[str]]:
-    """Returns those of the calls that have an inbox row."""
+    """Returns those of the calls that have an inbox row, and so have reached a worker.
+
+    Such a call stays ``sent`` if the inbox row is older than the call's row, since workers then drop the message as a copy.
+    That happens when a relay reads a call from the outbox again, after its row was deleted or before the table existed.
+    """
     result = yield store.admin.sql(
         "select id from {s}.inbox where consumer = :consumer and source = :source and id {text:ids}",
         consumer=(yield from store.markers.consumer_number(inbox.key(""))),

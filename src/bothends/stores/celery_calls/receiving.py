@@ -134,7 +134,7 @@ def release(store: Store, inbox: CallInbox, id: str, worker: str, delivery: int 
         worker=worker,
         delivery=delivery,
     )
-    # A sent call with an inbox row counts as taken by a worker of release 0.4.0.
+    # With its inbox row, the call would never be reported if the broker lost it now.
     yield from rows.forget_arrivals(store, inbox, [id for (id,) in released.rows])
 
 

@@ -22,7 +22,7 @@ COLUMNS = (
 DISCARDED, ERASED = "discarded", "erased"
 """The notes of the calls that an operator has ended."""
 LETTER_CLOSED = "its dead letter was closed"
-"""The note of a dead call whose dead letter was closed in another way, such as by an earlier release."""
+"""The note of a dead call whose dead letter was closed without a change to this row."""
 
 
 class CallInbox(NamedTuple):

@@ -1,6 +1,7 @@
 """Writes and reads inbox rows in the application's own transaction, for ``service.inbox``."""
 
 import json
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from bothends.errors import InProgress, StoreUnavailable
@@ -79,6 +80,17 @@ class StandaloneInboxSteps:
         if row is None and (yield from self._find(key)):
             row = yield from self._row(key)
         return row
+
+    def find_ids(self, key: StandaloneInboxKey, ids: Sequence[str]) -> Steps[set[str]]:
+        """Returns those of ``ids`` that have an inbox row with the consumer and source of ``key``. Runs in the caller's
+        transaction, after ``add``."""
+        found = yield self._admin.sql(
+            "select id from {s}.inbox where id {text:ids} and source = :source "
+            "and consumer = (select id from {s}.consumers where group_name = :group)",
+            **self.parameters(key),
+            ids=self._admin.values(ids),
+        )
+        return {id for (id,) in found.rows}
 
     def set_result(self, key: StandaloneInboxKey, result: bytes) -> Steps[bool]:
         """Stores a result in a message's inbox row. Returns False if the row is missing or has a result already. Runs in the
