@@ -107,7 +107,7 @@ def redelivered(project):
 
 def open_letters(project):
     """Returns the first argument and the reason of each open dead letter, by its number."""
-    found = project.sql("select id, body, reason from bothends.dead_letters where state = 'open'")
+    found = project.letters("id, body, reason")
     return {id: (json.loads(bytes(body))["args"][0], reason) for id, body, reason in found}
 
 

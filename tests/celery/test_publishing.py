@@ -9,7 +9,6 @@ from bothends.celery.broker import CeleryBroker
 from tests.brokers.test_redis import Server
 from tests.celery.project import first_argument
 from tests.ports import reserved_port
-from tests.releases.listed import BY_VERSION
 
 HANDLER = """
 from bothends.django import service
@@ -171,12 +170,11 @@ def test_doctor_reports_a_redis_that_can_lose_calls(tmp_path, options, expected)
     assert not any("persistence=unchecked" in risk.fix for risk in risks)  # Celery's URL has no such option
 
 
-@pytest.mark.parametrize("release", [None, pytest.param("0.3.0", marks=pytest.mark.history)])
-def test_a_relay_that_cannot_publish_to_celery_never_gets_a_call(on_redis, release):
+def test_a_relay_that_cannot_publish_to_celery_never_gets_a_call(on_redis):
     project = on_redis
     project.settings('if "OLD" in os.environ: del BOTHENDS["CELERY"]')
     project.write("shop/handlers.py", HANDLER)
-    old = {"OLD": "1"} | ({"PYTHONPATH": BY_VERSION[release].environment()["PYTHONPATH"]} if release else {})
+    old = {"OLD": "1"}
     project.migrate()
     old_relay = project.relay(**old)
     project.until(lambda: project.sql("select 1 from bothends.relays"))

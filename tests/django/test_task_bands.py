@@ -149,27 +149,27 @@ def test_health_tells_of_calls_in_bands_that_were_switched_off(on_sqlite):
 
 @pytest.mark.history
 @pytest.mark.durable
-def test_an_upgrade_raises_no_finding_and_a_rollback_is_not_silent(project):
-    earlier = {"PYTHONPATH": BY_VERSION["0.2.0"].environment()["PYTHONPATH"]}  # it has no priorities
-    prepared(project)
-    start_worker(project, "run", **earlier)
+def test_an_upgrade_from_a_release_without_priorities_raises_no_finding(project):
+    earlier = {"PYTHONPATH": BY_VERSION["0.2.0"].environment()["PYTHONPATH"]}
+    project.settings(SETTINGS)
+    write_tasks(project, TASKS)
+    project.manage("migrate", "--run-syncdb", **earlier)
+    before = start_worker(project, "run", **earlier)
+    project.python("from shop.tasks import note\nnote.enqueue('before')", **earlier)
+    project.until(lambda: effects(project) == ["before"])
+    stop(before)
+
+    project.migrate()
     assert "priority_ignored" in project.python(THREE)
-    project.until(lambda: len(effects(project)) == 3 and consumer(project)["verified"])
-    assert findings(project, 0) == {}
     project.manage("bothends", "topics", "check")
     assert "does not exist" not in project.manage("check", "--deploy", "--database", "default")
 
-    later = start_worker(project)
+    start_worker(project, "run")
+    project.until(lambda: len(effects(project)) == 4)
     assert "priority_ignored" not in project.python(THREE)
-    project.until(lambda: len(effects(project)) == 6)
+    project.until(lambda: len(effects(project)) == 7)
     project.until(lambda: len(consumer(project)["verified"]) == 3)
     assert findings(project, 0) == {}
-
-    stop(later)
-    project.python(THREE)
-    project.until(lambda: len(effects(project)) == 7 and consumer(project)["lag"] == 2)
-    assert list(findings(project, 1)) == ["band_unread"]
-    assert "may wait in shop.tasks-high.default" in project.manage("bothends", "health", **earlier)
 
 
 def test_a_handler_with_effects_gives_a_priority_also_before_it_has_a_transaction(project):

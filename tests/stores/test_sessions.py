@@ -357,13 +357,10 @@ def test_a_worker_lives_again_when_it_renews_a_heartbeat_that_had_expired(desk):
     assert alive()
 
 
-def test_a_worker_of_the_last_release_lives_while_the_markers_connection_is_open(desk):
-    connection, _, pid = desk.opened(begin=False)
+def test_a_start_marker_from_before_the_heartbeats_belongs_to_no_live_worker(desk):
+    connection, _, _ = desk.opened(begin=False)
     alive = marked(desk, connection, "far:1:1")
     desk.db.execute("update bothends.runs set by_sessions = default; update bothends.sessions set worker = default")
-    assert alive()
-    connection.close()
-    desk.ends(pid)
     assert not alive()
 
 

@@ -283,12 +283,12 @@ def test_health_says_that_nobody_fires(bench):
     assert (status["timers"], status["timers_due"]) == (1, 1)
     assert bench.findings()["timers_overdue"].fix == "start `bothends relay`"
     leases = bench.store.relay.leases
-    earlier_release = bench.run(leases.register(name="old", pid=1, host="h", lease_s=3_600, former=None))
+    stuck = bench.run(leases.register(name="stuck", pid=1, host="h", lease_s=3_600, former=None))
     with bench.transaction():
         bench.run(clock_forward(bench.store, 600))
     found = bench.findings()
-    bench.run(leases.leave(earlier_release))
-    assert "upgrade the relays" in found["timers_overdue"].fix
+    bench.run(leases.leave(stuck))
+    assert "`timers_not_fired` in the relays' log" in found["timers_overdue"].fix
 
 
 @pytest.mark.parametrize("version", [0, 10])

@@ -164,7 +164,7 @@ def _of_celery_calls(name: str, status: OutboxNumbers) -> list[HealthProblem]:
         return []
     topics = [topic["topic"] for topic in held]
     listed = ", ".join(topics[:3]) + (f" and {len(topics) - 3} more" if len(topics) > 3 else "")
-    # A relay of release 0.4.0 holds the calls like events, and keeps the reason itself.
+    # Calls that a relay could not move to their table are held like events, and the relay keeps the reason.
     reason = next((topic["reason"] for topic in held if "reason" in topic), None) or _reason_of(topics, status["relays"])
     return [
         HealthProblem(

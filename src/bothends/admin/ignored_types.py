@@ -38,7 +38,7 @@ class _IgnoredType(NamedTuple):
     type: str
     topics: list[str]
     ignored_s: float
-    """When a worker last ignored an event of the type, in Unix seconds. Workers up to 0.4.0 store a slightly later time."""
+    """When a worker last ignored an event of the type, in Unix seconds. It is slightly later in rows of 0.4.0 or earlier."""
     added_s: float
     """When the first worker with the handler started."""
 

@@ -13,7 +13,7 @@ from bothends.stores.troubles import HealthProblem, StoredHealthProblem
 
 _OUTLIVED_S = 60.0
 """A problem that stopped a process counts as solved once other processes have run for this many seconds after it. This is
-needed because workers of an older release do not clear reports."""
+needed because a worker that is killed does not clear reports."""
 RECENT_S = 600.0
 """Seconds for which a worker start or a start marker counts as evidence of crashes. After that, an operator may have skipped
 the message."""

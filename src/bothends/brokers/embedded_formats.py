@@ -2,17 +2,13 @@
 
 import re
 import sqlite3
-import time
 import uuid
 
-from bothends.base.system.processes import boot_clock, boot_id
-from bothends.errors import Blame, ConfigError, PublishError
+from bothends.errors import ConfigError
 from bothends.stores.groups import sqlite_tables
 
 FORMAT = 3
 _APPLICATION_ID = 0x626F7468
-_FORMAT_1_LEASE_S = 4.0
-_LOOK_AGAIN_S = 0.1
 _TOPICS = """
 create table topics (
     id integer primary key autoincrement, name text not null unique, partitions integer not null, log text not null unique
@@ -53,10 +49,9 @@ are created before these run."""
 
 def prepare(connection: sqlite3.Connection, path: str) -> None:
     """Creates or upgrades the log's tables, so that the file has the current format. Raises ConfigError if the file is not a
-    bothends log or was written by a later release, and PublishError while workers of the first release read it."""
+    bothends log or was written by a later release."""
     if _format(connection, path) == FORMAT:
         return
-    _wait_for_first_release(connection, path)
     connection.execute("begin immediate")
     if (before := _format(connection, path)) != FORMAT:  # another process may have upgraded it meanwhile
         for statement in filter(str.strip, re.sub("--.*", "", sqlite_tables() + _FROM[before]).split(";")):
@@ -81,27 +76,3 @@ def _format(connection: sqlite3.Connection, path: str) -> int:
             f"{FORMAT}); upgrade bothends"
         )
     return int(version)
-
-
-def _wait_for_first_release(connection: sqlite3.Connection, path: str) -> None:
-    """Waits up to 4 s until the leases of all group members in a format 1 file have ended. Raises PublishError if a lease is
-    renewed: its worker is alive, and the upgrade would drop tables that it uses."""
-    first = None
-    while True:
-        connection.execute("begin deferred")  # one snapshot: another process may upgrade the file at any time
-        seen = None
-        if _format(connection, path) == 1:
-            query = "select max(seen) from members where boot = ? and abs(? - seen) <= ?"
-            seen = connection.execute(query, [boot_id(), boot_clock(), _FORMAT_1_LEASE_S]).fetchone()[0]
-        connection.execute("commit")
-        if seen is None:
-            return
-        if first not in (None, seen):
-            raise PublishError(
-                f"workers of the first release are reading the log {path!r}, and cannot read the current format; stop them, "
-                "and the log is upgraded automatically",
-                blame=Blame.BROKER,
-                reason="earlier_release",
-            )
-        first = seen
-        time.sleep(_LOOK_AGAIN_S)

@@ -1,7 +1,7 @@
 """Records in a message's history whether its handler may have had an effect.
 
 A message is *not begun* if its handler has never run, or if every run ended with ``NotSent`` or ``not_sent=True``. The last
-entry of the history says so for all runs. A worker of an earlier release does not write that mark, so its runs count as begun.
+entry of the history says so for all runs. Histories that earlier releases have stored lack that mark, and count as begun.
 ``stores/common/begun.py`` has the whole test, which also looks at outside calls and at runs in progress.
 """
 

@@ -3,8 +3,8 @@
 The callback reports to others that a message has failed, so it is called only where that is certain: the handler has run and
 failed, and nothing suggests that an effect of the message may have happened.
 
-There is one gap. A worker of release 0.3.0 or earlier that has no such callback may repeat a call whose outcome was unknown. If
-that repeat ends with ``NotSent`` or ``Permanent``, the call is later taken for a call that has not happened.
+There is one gap. Rows of release 0.3.0 or earlier may not show that a call whose outcome was unknown has been repeated. If
+that repeat ended with ``NotSent`` or ``Permanent``, the call is taken for a call that has not happened.
 """
 
 import json

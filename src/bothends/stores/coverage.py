@@ -5,8 +5,8 @@ Only a covered event can be reported as missing, and only for such an event may 
 in a topic starts where the consumer began to read with a handler for that type, and ends when the handler is removed. Resets,
 dismissals and purges move the start forward. Without a record, a consumer covers nothing.
 
-Times are Unix seconds. Workers and commands of 0.2.0 write the same rows, except those about handlers. The step functions run
-in or outside a transaction.
+Times are Unix seconds. Data of release 0.2.0 lacks the rows about handlers. The step functions run in
+or outside a transaction.
 """
 
 from __future__ import annotations
@@ -203,8 +203,8 @@ def _starts(texts: SqlBuilder, consumer: int) -> Steps[dict[str, TopicReadingSta
 
 
 def _start(written: float, skipped: bool, at: float, until: float | None = None) -> TopicReadingStartTime:
-    """Builds a ``TopicReadingStartTime`` from the stored fields, and caps implausible future times. Release 0.2.0 writes no
-    ``until``, and copies the time from a dismissed manifest without checking it."""
+    """Builds a ``TopicReadingStartTime`` from the stored fields, and caps implausible future times. Rows of release 0.2.0
+    have no ``until``, and may have the unchecked time of a dismissed manifest."""
     if at > written and not plausible_time(at, written):
         at = written
         until = until and min(until, written)

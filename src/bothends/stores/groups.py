@@ -44,7 +44,7 @@ RENEW = """update {s}.group_members set seen = {seconds} where group_name {text:
         select token from {s}.group_members where group_name {text:groups} and token {text:tokens} {skip})
     returning 'renewed', group_name, token, 0, 0, 0"""
 _BUSY = "!busy"
-"""A pseudo-topic that ends the topic list of a busy member. No topic has this name, so earlier releases ignore it."""
+"""A pseudo-topic that ends the topic list of a busy member. No topic has this name."""
 DIGESTS = f"""select 'live', group_name, token, case when topics like '%"{_BUSY}"]' then 1 else 0 end, 0, 0
     from {{s}}.group_members where group_name {{text:groups}} and {_LIVE}
     union all select 'positions', group_name, '', count(*), sum(epoch), count(nullif(member, ''))

@@ -25,7 +25,7 @@ DATABASE_ID: Final = "id"
 IDENTITY: Final = "cluster"
 """The identity of the database under which relays have stored their cursors."""
 OUTBOX_TABLE: Final = "outbox table"
-"""On PostgreSQL, the number of the table for which the cursors are valid. Relays up to 0.2.0 do not record it."""
+"""On PostgreSQL, the number of the table for which the cursors are valid. Data of releases up to 0.2.0 lacks this row."""
 OUTBOX_TURN: Final = "outbox turn"
 """On PostgreSQL, which child table gets the outbox's rows, and since when."""
 BROKER: Final = "broker"
@@ -84,7 +84,7 @@ Seen = Literal["application", "worker", "handler", "received", "ignored", "stall
 """What workers report of a consumer: their application, their name, their handlers, the types of events with and without a
 handler, errors that stop them from going on, their starts, the address at which they reach the database, their name again
 if they read bands of priority, and the types whose handler they were the first to have. Each row has the time of the last
-report; for an ignored type, workers after 0.4.0 store when they last ignored it."""
+report; for an ignored type, it is when a worker last ignored one, or slightly later in rows of releases up to 0.4.0."""
 UNREADABLE_ROW_FIX = "find the program that wrote the row; then restore the row from a backup, or delete it"
 
 Seconds = Annotated[float, msgspec.Meta(ge=0, le=TIME_MAX)]

@@ -27,5 +27,5 @@ def save(texts: SqlBuilder, relay: int, reasons: Mapping[str, str]) -> Steps[Non
 
 
 def parsed(value: str | None) -> dict[str, str]:
-    """Returns the reasons by topic. There are none for a relay of an earlier release, or if the row is damaged."""
+    """Returns the reasons by topic. There are none if the row is missing or damaged."""
     return (meta.parsed(value, dict[str, str]) if value else None) or {}

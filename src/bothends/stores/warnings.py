@@ -8,9 +8,8 @@ from bothends.stores.meta import BEGINS, beginning
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import HealthProblem
 
-FOR_EARLIER_RELEASES = "bands_not_read"
-"""The kind of a warning that only releases without priority bands show. After a rollback to such a release, nothing else would
-report that the bands are not read."""
+_NOT_SHOWN = "bands_not_read"
+"""The kind of a row that workers up to 0.5.0 have stored whenever priorities were in use. It reports no fault."""
 _ROWS_MAX = 2_000
 
 
@@ -39,7 +38,7 @@ def lasting(texts: SqlBuilder) -> Steps[list[tuple[str, HealthProblem]]]:
     for name, value, now_s in result.rows:
         if (row := dated_rows.parsed(name, value, now_s)) is not None and row.at_s > now_s:
             place, kind, what, fix, *_ = row.fields
-            if kind != FOR_EARLIER_RELEASES:
+            if kind != _NOT_SHOWN:
                 warnings.append((place, HealthProblem(kind, what, fix)))
     return warnings
 

@@ -21,7 +21,7 @@ from bothends.brokers.contract import Outgoing
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from tests.engine.ownership.network import Network
-from tests.releases.listed import ROOT, Release
+from tests.releases.listed import ROOT
 from tests.waiting import HANG_S, until
 
 T = TypeVar("T")
@@ -61,13 +61,12 @@ class Site:
         for name in ("notes", "output"):
             (folder / name).touch()
 
-    def environment(self, release: Release | None = None, **settings: object) -> dict[str, str]:
-        inherited = release.environment() if release else os.environ
+    def environment(self, **settings: object) -> dict[str, str]:
         settings = {"database_url": self.database, "broker_url": self._broker_url, "relay_source": "poll"} | settings
         return {
-            **{name: value for name, value in inherited.items() if not name.startswith("BOTHENDS_")},
+            **{name: value for name, value in os.environ.items() if not name.startswith("BOTHENDS_")},
             **{f"BOTHENDS_{name.upper()}": str(value) for name, value in settings.items()},
-            "PYTHONPATH": os.pathsep.join(filter(None, [inherited.get("PYTHONPATH"), str(ROOT)])),
+            "PYTHONPATH": os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(ROOT)])),
         }
 
     def start(
@@ -75,12 +74,11 @@ class Site:
         *consumers: str,
         through: Network | None = None,
         lease_s: float = 4.0,
-        release: Release | None = None,
         module: str = "shop",
         **options: Any,
     ) -> Process:
         """Starts a process, and returns when it is ready. ``options`` are those of ``shop.Options``."""
-        environment = self.environment(release, lease_s=lease_s, database_url=through.url if through else self.database)
+        environment = self.environment(lease_s=lease_s, database_url=through.url if through else self.database)
         with (self.folder / "output").open("a") as output:
             process = self._stack.enter_context(
                 Process(

@@ -7,13 +7,8 @@ import uuid
 from functools import partialmethod
 
 from bothends import Limit, Service
-
-try:
-    from bothends.base.system import processes
-    from bothends.engine.worker import maintenance
-except ImportError:  # 0.3.0
-    from bothends.system import processes
-    from bothends.worker import maintenance
+from bothends.base.system import processes
+from bothends.engine.worker import maintenance
 
 
 class SameId:

@@ -9,21 +9,13 @@ import pytest
 from bothends.base.system import processes
 from bothends.base.system.processes import lives, this_process
 from tests.engine.ownership.conftest import Site
-from tests.releases.listed import BY_VERSION
-
-OLD = BY_VERSION["0.3.0"]
 
 
-@pytest.mark.parametrize(
-    ("first", "second"),
-    [(None, None), pytest.param(OLD, None, marks=pytest.mark.history), pytest.param(None, OLD, marks=pytest.mark.history)],
-    ids=["both new", "new joins old", "old joins new"],
-)
-def test_two_machines_do_not_take_each_other_for_dead(site: Site, first, second) -> None:
-    site.start("sync", module="machine", relay=True, lease_s=60.0, release=first)
+def test_two_machines_do_not_take_each_other_for_dead(site: Site) -> None:
+    site.start("sync", module="machine", relay=True, lease_s=60.0)
     site.begin("sync")
     relay = site.until(lambda: site.sql("select id from bothends.relays"))
-    site.start("async", "sync", module="machine", relay=True, lease_s=60.0, release=second)
+    site.start("async", "sync", module="machine", relay=True, lease_s=60.0)
     site.send("async")
     site.until(lambda: site.runs("async") or site.sql("select from bothends.parked"))
     assert site.notes() == ["began sync"]
@@ -67,5 +59,5 @@ def test_a_process_is_judged_only_where_it_can_be_seen(become, there, here, can_
 def test_without_a_server_a_process_from_before_a_reboot_has_ended(become) -> None:
     _, name = become("a")
     become("b")
-    assert name.startswith(f"{socket.gethostname()[:40]}/4026531836:"), "earlier releases must be able to judge it"
+    assert name.startswith(f"{socket.gethostname()[:40]}/4026531836:"), "the stored form"
     assert (lives(f"{name}1", has_server=False), lives(f"{name}1", has_server=True)) == (False, None)

@@ -6,7 +6,6 @@ import psutil
 import pytest
 
 from tests.engine.ownership.conftest import BOTH, Site
-from tests.releases.listed import RELEASES
 
 
 @pytest.mark.parametrize("peer", ["worker", "relay"])
@@ -35,18 +34,3 @@ def test_a_handler_that_always_freezes_its_process_is_charged(site: Site, consum
 
     site.until(is_dead)
     assert (site.effects(), site.dead()) == ([], [(consumer, "handler_timeout", 2)])
-
-
-@pytest.mark.history
-@pytest.mark.parametrize(("new", "old"), [BOTH, BOTH[::-1]])
-def test_a_slow_handler_that_an_older_worker_ends_is_not_charged(site: Site, new: str, old: str) -> None:
-    """The older worker takes a session without keep-alives for frozen, and ends it once its own handler waits for that one."""
-    [release] = [release for release in RELEASES if release.commit == "0a24d8c"]
-    site.start(new)
-    site.begin(new)
-    site.start(old, release=release, lease_s=2.0)
-    site.send(old, id=new)
-    assert site.settled(1) == ([(new, 1)], [])
-    site.until(lambda: site.ended_sessions() == (1, 0))
-    site.open_gates(new)
-    assert site.settled(2) == ([(new, 1), (new, 1)], [])

@@ -351,7 +351,7 @@ def test_a_worker_of_another_host_counts_while_it_renews_its_session(desk: Desk,
     mark("m1", worker=ELSEWHERE)
     assert [one["worker_alive"] for one in seen(desk)] == [True]
     desk.sql("update bothends.sessions set renewed = null where worker = :worker", worker=ELSEWHERE)
-    assert [one["worker_alive"] for one in seen(desk)] == [None]  # of an earlier release
+    assert [one["worker_alive"] for one in seen(desk)] == [None]  # a row from before that column
     desk.sql("update bothends.sessions set renewed = now() - interval '61 s' where worker = :worker", worker=ELSEWHERE)
     assert seen(desk) == []
     desk.run(desk.store.sessions.of(ELSEWHERE).open(desk.connection.driver, 60.0))
@@ -394,14 +394,3 @@ def test_a_transaction_sees_the_run_of_a_worker_that_has_started_after_it(desk: 
         alive = [one.worker_lives for one in desk.run(begun())]
     desk.connection.rollback()
     assert alive == [True, True]
-
-
-@on_postgresql
-def test_a_role_that_may_not_see_the_session_of_an_earlier_release_sees_its_run(desk: Desk, mark: Callable[..., int]) -> None:
-    number, role = mark("old", worker="old/1:7:7"), f"r{uuid.uuid4().hex}"
-    desk.sql("delete from bothends.sessions where worker = 'old/1:7:7' returning 1")
-    desk.sql("update bothends.runs set by_sessions = false where id = :id returning 1", id=number)
-    with closing(Desk(desk.store)) as other:
-        other.connection.begin()
-        other.connection.driver.execute(f"create role {role} in role pg_read_all_data; set local role {role}")
-        assert [one.worker_lives for one in other.run(desk.store.running.begun([desk.config.number]))] == [None]

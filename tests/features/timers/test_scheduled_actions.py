@@ -163,6 +163,18 @@ def test_a_commit_that_ends_after_the_due_time_is_too_late_and_loses_nothing(
     assert (polling.published(), polling.fate()) == ([b"e"], ["cancelled", "too_late"])
 
 
+def test_an_event_that_no_relay_has_read_has_the_same_margin(polling: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
+    polling.add()
+    seen = polling.see()
+
+    def four_seconds_before(admin):
+        yield from ()
+        return seen.due_s - 4
+
+    monkeypatch.setattr(scheduled_rows, "now_s", four_seconds_before)
+    assert (polling.listed(), polling.cancel(seen)) == ([("e", "in_outbox")], "cancelled")
+
+
 def test_what_is_due_within_the_margin_is_left_alone(polling: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scheduled_actions, "READ_S", NEVER_S)
     polling.add()

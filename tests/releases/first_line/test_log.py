@@ -1,17 +1,15 @@
-"""An embedded log of format 1 upgrades itself, but not under workers that read it."""
+"""An embedded log of format 1 upgrades itself."""
 
 import sqlite3
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from types import SimpleNamespace
 
 import pytest
 
-from bothends.base.system.processes import boot_id
+from bothends.base.system.processes import boot_clock, boot_id
 from bothends.brokers import embedded, embedded_formats
 from bothends.brokers.embedded import EmbeddedBroker
-from bothends.errors import Blame, PublishError
 from tests.releases.listed import RELEASES
 from tests.releases.stored.record import load
 from tests.releases.stored.sites import Site
@@ -60,25 +58,8 @@ def test_processes_that_open_it_at_once_see_the_same_topic_ids(log):
     assert others == [first] * 3
 
 
-@pytest.mark.parametrize("renews", [True, False])
-def test_a_member_with_a_lease_is_waited_for_and_left_alone_if_it_lives(log, monkeypatch, renews):
-    now_s = 1000.0
-    log.execute("insert into members values ('g', 'm', 't', '[]', ?, ?, 1)", [boot_id(), now_s])
-
-    def sleep(seconds):
-        nonlocal now_s
-        now_s += seconds
-        if renews:
-            log.execute("update members set seen = ?", [int(now_s)])
-
-    monkeypatch.setattr(embedded_formats, "boot_clock", lambda: now_s)
-    monkeypatch.setattr(embedded_formats, "time", SimpleNamespace(sleep=sleep))
+def test_the_lease_of_a_killed_member_does_not_delay_the_upgrade(log):
+    log.execute("insert into members values ('g', 'm', 't', '[]', ?, ?, 1)", [boot_id(), boot_clock()])
     with opened() as broker:
-        if renews:
-            with pytest.raises(PublishError, match=r"workers of the first release .*; stop them") as refusal:
-                broker.cluster_id()
-            assert refusal.value.blame is Blame.BROKER
-        else:
-            broker.cluster_id()
-            assert now_s > 1004
-    assert log.execute("pragma user_version").fetchone() == (1 if renews else embedded_formats.FORMAT,)
+        broker.cluster_id()
+    assert log.execute("pragma user_version").fetchone() == (embedded_formats.FORMAT,)

@@ -1,7 +1,7 @@
 """Workers of two releases must give an application the same label, or ``health`` takes them for two applications.
 
 The label has a checksum of the names in each handler's code, and bothends writes some handlers itself. The expected
-labels are those that release 0.4.0 gives on the same version of Python.
+labels are those that release 0.5.0 gives on the same version of Python.
 """
 
 import subprocess

@@ -1,4 +1,4 @@
-"""Upgrades from a release without a stop: its processes and today's work side by side on the migrated database."""
+"""Upgrades from the latest release without a stop: its processes and today's work side by side on the migrated database."""
 
 from collections import Counter, defaultdict
 
@@ -10,8 +10,7 @@ from tests.releases.rolling.deployment import CONSUMERS, deployed
 
 pytestmark = pytest.mark.history
 needs = pytest.mark.needs
-ROLLING = [release for release in RELEASES if not release.first_line]
-"""The upgrade page promises it from each of these. The last one alone would often meet no migration."""
+LATEST = RELEASES[-1]
 
 
 @pytest.fixture(autouse=True)
@@ -30,11 +29,10 @@ def _patient(monkeypatch):
         pytest.param("pg_database", "amqp_url", "wal", 1, id="postgresql-rabbitmq", marks=needs("postgresql", "amqp")),
     ],
 )
-@pytest.mark.parametrize("release", ROLLING, ids=str)
-def test_nothing_is_lost_or_doubled(release, request, tmp_path, topic_prefix, database, broker, source, runs):
+def test_nothing_is_lost_or_doubled(request, tmp_path, topic_prefix, database, broker, source, runs):
     database = request.getfixturevalue(database) if database else f"sqlite:///{tmp_path}/shop.db"
     broker = request.getfixturevalue(broker) if broker else f"embedded:///{tmp_path}/events.db"
-    with deployed(release, tmp_path, f"{topic_prefix}shop", database, broker, source) as shop:
+    with deployed(LATEST, tmp_path, f"{topic_prefix}shop", database, broker, source) as shop:
         shop.command("old", "schema", "apply")
         shop.command("old", "topics", "create")
         shop.start("old", runs)
@@ -72,7 +70,7 @@ def test_nothing_is_lost_or_doubled(release, request, tmp_path, topic_prefix, da
 def test_slow_handlers_take_effect_once_while_the_other_code_takes_over(tmp_path, pg_database, leaving, joining):
     """One handler waits in its call and one in its transaction, from before the other code joins until their process stops.
     PostgreSQL is the broker."""
-    with deployed(ROLLING[-1], tmp_path, "shop", pg_database, pg_database, "poll") as shop:
+    with deployed(LATEST, tmp_path, "shop", pg_database, pg_database, "poll") as shop:
         shop.command("old", "schema", "apply")
         shop.command("old", "topics", "create")
         shop.command("new", "schema", "apply")
@@ -84,8 +82,7 @@ def test_slow_handlers_take_effect_once_while_the_other_code_takes_over(tmp_path
 
         shop.stop_producer(leaving)
         with shop.stopping(leaving):
-            if leaving == "new":  # the release keeps its partitions until its handlers have ended
-                shop.see_work(joining)
+            shop.see_work(joining)
             shop.speed_up(leaving)
         shop.stop_producer(joining)
         shop.until_none_left(lambda: unfinished(shop))

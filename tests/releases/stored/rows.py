@@ -104,7 +104,7 @@ def check_nothing_is_lost(before, after, may_grow=()):
         old = Counter(
             tuple(_today(table, column, value) for column, value in row.items())
             for row in rows
-            if (table, row.get("name")) != ("meta", "schema_version")
+            if table != "meta" or row["name"] not in ("schema_version", "oldest_code")
         )
         new = Counter(tuple(_hashable(row[column]) for column in columns) for row in after[table])
         assert not old - new, f"{table} lost rows of {columns}; it has gained {new - old}"

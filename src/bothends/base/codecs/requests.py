@@ -45,8 +45,7 @@ class FailureReply(msgspec.Struct):
 
 
 WITHDRAWN = FailureReply("dropped", "its deadline had passed before it began, so it was withdrawn and not carried out")
-"""The reply to a withdrawn step. Sagas recognise its text, which must not change. For a saga of 0.3.0, this reason also
-means that the step will never be carried out."""
+"""The reply to a withdrawn step. Sagas recognise its text, which must not change."""
 
 
 class EncodedReply(NamedTuple):

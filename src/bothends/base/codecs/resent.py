@@ -10,7 +10,7 @@ from bothends.message import Headers, Message
 
 HEADER = "bothends-resent"
 NAMES = (HEADER, "bothends-restored")
-"""The names of the header. The second is used for ``RESTORE``, which workers of 0.2.0 would mistake for a resend."""
+"""The names of the header. The second is used for ``RESTORE``. Both are stored in brokers, and must not change."""
 ID_PREFIX = "resent:"
 """The prefix of the id of an outbox row that carries a resent copy. The published record has the event's own id."""
 RESTORE, RECOVERY = "restore", "recovery"

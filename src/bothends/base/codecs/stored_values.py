@@ -1,8 +1,8 @@
 """Encodes the values that are stored without headers: replies, and the results of ``ctx.once`` and of the inbox.
 
 If a value has ``bytes`` fields, the mark that says how they are encoded (``binary.py``) follows its JSON, as a line of white
-space: a space for each 0 bit, and a tab for each 1 bit. Every JSON parser skips that line, also those of releases up to 0.4.0,
-and whatever replaces or erases the value does the same to its mark. This form is stored, so it must not change.
+space: a space for each 0 bit, and a tab for each 1 bit. Every JSON parser skips that line, and whatever replaces or erases
+the value does the same to its mark. This form is stored, so it must not change.
 """
 
 import base64
@@ -26,8 +26,8 @@ _TO_SPACE, _TO_BITS = bytes.maketrans(b"01", b" \t"), bytes.maketrans(b" \t", b"
 _MARK_LINE = re.compile(rb" \t\t\t\t \t\t(?:[ \t]{8})+")
 """Whole bytes, of which the first is ``{``."""
 _TAGGED, _TAG = b"tagged:", "$bytes"
-"""Precedes JSON in which all bytes are written as ``{"$bytes": BASE64}``. Releases up to 0.4.0 must refuse it, since they would
-misread it."""
+"""Precedes JSON in which all bytes are written as ``{"$bytes": BASE64}``. The prefix keeps it from being read as
+plain JSON."""
 _ADVICE = "change result= or the value that the function returns"
 
 

@@ -26,9 +26,6 @@ _STEADY_S = 5.0
 stops again at its first record does not get that far."""
 _MOVED_S = 86_400.0
 """Seconds for which the warning about a changed database address is shown."""
-_BANDS_S, _BANDS_RENEW_S = 14 * 86_400.0, 3600.0
-"""Seconds for which earlier releases show a warning that priority topics were in use, and seconds between two renewals of that
-warning."""
 _log = logs.get("worker")
 
 
@@ -75,8 +72,6 @@ class StallDetector:
         self._fetched_age: fetched_ages.MessageAge | None = None
         """The age of the message that was fetched last from a queue, if it was old. Set and cleared by the poll thread."""
         self._age_stored_at: float | None = None
-        self._has_used_bands = False
-        self._bands_noted_at = -math.inf
         self._duty_failure: tuple[float, float, Exception] | None = None
         """The times of the first and the latest failure of the maintenance duties, and the latest error."""
 
@@ -95,10 +90,6 @@ class StallDetector:
         else:
             deadline_s = deadline_after_s(record.headers, record.timestamp_ms / 1000)
             self._fetched_age = fetched_ages.MessageAge(record.origin.topic, age_s, deadline_s)
-
-    def note_priority_message(self) -> None:
-        """Notes that a record has come from the high or the low band. The poll thread calls it."""
-        self._has_used_bands = True
 
     def note_idle(self) -> None:
         """Notes that there was nothing to do. The poll thread calls it."""
@@ -126,7 +117,7 @@ class StallDetector:
 
     def has_report(self) -> bool:
         """Returns whether ``store_current_trouble`` may have something to write."""
-        owes_writes = self._stored_trouble is not None or self._has_used_bands or not self._stops_cleared
+        owes_writes = self._stored_trouble is not None or not self._stops_cleared
         has_age = self._fetched_age is not None or self._age_stored_at is not None
         return owes_writes or has_age or self._find_current_trouble() is not None
 
@@ -141,11 +132,9 @@ class StallDetector:
             yield from troubles.note(self._texts, self._shared.group, self._reporter, trouble)
             self._renew_at = now + _RENEW_S
         yield from self._store_fetched_age(now)
-        yield from self._warn_earlier_releases_of_bands()
 
     def clear_at_stop(self) -> Steps[None]:
         yield from self._clear_troubles(stops=self._first_progress_at < math.inf)
-        yield from self._warn_earlier_releases_of_bands()
 
     def _store_fetched_age(self, now: float) -> Steps[None]:
         if (age := self._fetched_age) is None:
@@ -155,18 +144,6 @@ class StallDetector:
         elif self._age_stored_at is None or now >= self._age_stored_at + _RENEW_S:
             self._age_stored_at = now
             yield from fetched_ages.write(self._texts, self._shared.config.number, age)
-
-    def _warn_earlier_releases_of_bands(self) -> Steps[None]:
-        if self._has_used_bands and time.monotonic() >= self._bands_noted_at + _BANDS_RENEW_S:
-            high, _, low = self._shared.config.consumer.bands
-            warning = HealthProblem(
-                warnings.FOR_EARLIER_RELEASES,
-                f"calls with a priority may wait in {high} and {low}, which only workers of a later release read",
-                "after a rollback, run a worker of that release until its `bothends status` shows no lag",
-            )
-            yield from warnings.note(self._texts, self._shared.group, warning, _BANDS_S)
-            self._has_used_bands = False
-            self._bands_noted_at = time.monotonic()
 
     def _clear_troubles(self, *, stops: bool) -> Steps[None]:
         if self._stored_trouble is not None:

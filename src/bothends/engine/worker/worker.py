@@ -518,8 +518,6 @@ class Worker:
     def _queue_records(self, records: list[Record]) -> None:
         if (inherited := self._registration.inherited) is not None:
             records = list(map(inherited.adapt_record, records))
-        if self.consumer.reads_bands and any(record.origin.topic != self.consumer.bands[1] for record in records):
-            self._maintenance.stall_detector.note_priority_message()
         # Compute the keys before taking the lock, because a format's key function is user code.
         keys = list(map(self._ordering_key_of, records))
         with self.in_flight_lock as in_flight:

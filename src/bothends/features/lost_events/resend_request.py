@@ -161,10 +161,7 @@ def report(console: AdminSession, selections: Sequence[SelectedResendEvents], op
             notes.append(
                 f"{console.app.full_name(consumer)} turns each resent event that it cannot recognise into a dead letter: {why}"
             )
-    notes.append(
-        "other programs, inbox.add and workers of older releases see the resent events as ordinary duplicates, whichever "
-        "consumer they are for"
-    )
+    notes.append("other programs and inbox.add see the resent events as ordinary duplicates, whichever consumer they are for")
     not_kept = [item for item in selections[0].not_kept if all(item in other.not_kept for other in selections)]
     return {
         "events": sum(int(str(entry["events"])) for entry in topics),

@@ -26,9 +26,6 @@ from bothends.stores.timers.timer_rows import TimerName
 
 READ_S = 1.0
 """Seconds that a relay's statement may take between taking its snapshot and reading the clock."""
-UNREAD_S = 10.0
-"""Extra seconds for an event that is still in the outbox table. Relays of earlier releases read the clock for each row, and the
-server waits this long for a frozen relay. That limit does not apply to a relay that polls through a Unix socket."""
 COMMIT_S = 2.0
 """Seconds that are allowed for the commit. Correctness does not depend on this margin; it only makes it rare that an event must
 be put back."""
@@ -165,7 +162,7 @@ def _take(store: Store, seen: ScheduledEventRow) -> Steps[_WithdrawnDelayedEvent
     entries = yield from scheduled_rows.with_id(admin, ["delayed"], wanted, seen.id)
     if (entry := next((candidate for candidate in entries if candidate.seq == seen.seq), None)) is None:
         return NOT_SCHEDULED
-    safe_until_s = entry.due_s - READ_S - (UNREAD_S if entry.table == "outbox" and admin.dialect.has_server else 0.0)
+    safe_until_s = entry.due_s - READ_S
     if (yield from scheduled_rows.now_s(admin)) + COMMIT_S >= safe_until_s:
         return _TOO_LATE
     yield from _check_publications(store, entry)

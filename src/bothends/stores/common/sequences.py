@@ -28,7 +28,7 @@ JOB = VersionedEntityKey("(job)", "runs")
 """The pseudo-entity of a periodic job. Its version number is the Unix time up to which the job's runs are planned."""
 _SCHEDULE = "(schedule)"
 """The topic of a periodic job's second row in ``sequences``. That row's key names a schedule, which is valid only while the
-row's number equals that of ``JOB``: releases up to 0.3.0 plan runs without recording the schedule."""
+row's number equals that of ``JOB``: releases up to 0.3.0 have planned runs without recording the schedule."""
 
 
 class PeriodicJobState(NamedTuple):

@@ -248,7 +248,7 @@ def read(
 
 def _effective_progress(call: TaskCallRow, seen: DjangoTaskStatusRecord | None) -> DjangoTaskStatusRecord:
     """Chooses between a task call's stored outcome and the progress ``seen`` in the inbox. A success in the inbox overrides a
-    cancellation, because a worker of an earlier release runs cancelled calls."""
+    cancellation, because workers of earlier releases have run cancelled calls."""
     if seen is not None and _was_discarded(call.state, call.outcome) and (seen.status != "failed" or seen.failures):
         # A failure without attempts only means that the dead letter was purged; the stored outcome is used then.
         return seen

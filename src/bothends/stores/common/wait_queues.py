@@ -66,7 +66,7 @@ class WaitQueueSteps(ParkedMessageSteps):
     Keys are sorted by their *turn*, which is ``turn_of`` their first message. To *wake* a key is to make it due. It stays in
     its queue until a worker begins with it, and returns to the same place if it has to wait again.
 
-    Any change of its state takes a key out of its queue, even a change made by an earlier release.
+    Any change of its state takes a key out of its queue.
     """
 
     def join_lines(self, consumer: int, lines: Mapping[OrderingKey, str], bands: Sequence[str] = ()) -> Steps[None]:

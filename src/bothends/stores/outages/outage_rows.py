@@ -1,9 +1,8 @@
 """Reads and writes the table ``outages``, which stores the circuit breakers of handlers that have recently found another system
 unavailable.
 
-A row is changed only if its version is still the one that was read, so no lock outlives a statement. Workers of 0.3.0 share the
-table, so the columns keep their names: ``handler`` is the circuit's name, ``serial`` its ``held_since_s`` in microseconds, and
-``call`` is not empty if the circuit ``is_costly``.
+A row is changed only if its version is still the one that was read, so no lock outlives a statement. The column ``handler`` is
+the circuit's name, ``serial`` its ``held_since_s`` in microseconds, and ``call`` is not empty if the circuit ``is_costly``.
 """
 
 from collections.abc import Collection

@@ -69,16 +69,11 @@ _ADVANCED = """
         ended = later.ended, quiet_since = {unix}, checked_at = {unix}
     from {rows:later id bigint, number bigint, gaps text, until float8, stated float8, ended boolean} where s.id = later.id"""
 _SOURCES_MAX = 10_000
-_MAY_BE_CONNECTED = """
-    not r.by_sessions and r.backend_pid in (select pid from pg_stat_activity where backend_start is null)"""
-"""SQL for whether the start marker ``r`` of a worker of 0.2.0 or earlier names a connection whose start time this role may not
-see."""
 # A connection may outlast its process, behind a pooler or when a machine is lost, so the heartbeat's age is checked too.
-# Workers of earlier releases do not renew that time.
 _ALIVE_WORKERS = f"""
     with beats as materialized (
         select worker, bool_or({{age:renewed}} <= lease_s) as is_fresh from {{s}}.sessions group by worker)
-    select r.id, {WORKER_LIVES} or {_MAY_BE_CONNECTED}, b.is_fresh, n.call
+    select r.id, {WORKER_LIVES}, b.is_fresh, n.call
     from {{s}}.runs r left join beats b on b.worker = r.worker
     left join {{s}}.sessions n on (n.worker, n.run) = (r.worker, r.id) and n.call <> '' where r.id {{any:runs}}"""
 _NOTE = """

@@ -58,11 +58,8 @@ _SHORT_TRANSACTION_SETTINGS = Sql(
     "select set_config('idle_in_transaction_session_timeout', '5s', true), set_config('lock_timeout', '10s', true), "
     "set_config('synchronous_commit', 'off', true)"
 )
-WORKER_LIVES = f"""case when r.by_sessions then r.worker in ({LIVE_WORKERS}) else exists (
-    select 1 from pg_stat_activity a where a.pid = r.backend_pid and a.datname = current_database()
-    and a.backend_start <= r.opened) end"""
-"""SQL for whether the worker of the start marker ``r`` is alive. A worker of 0.2.0 or earlier has no session heartbeats, but
-keeps the connection that wrote the marker."""
+WORKER_LIVES = f"r.worker in ({LIVE_WORKERS})"
+"""SQL for whether the worker of the start marker ``r`` is alive."""
 _START_MARKER_GONE = "BE002"
 # A start marker must survive the worker's death, but not a crash of the server. So its commit does not wait for the disk.
 _MARK_START = """

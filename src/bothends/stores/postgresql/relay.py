@@ -251,7 +251,7 @@ class PostgresqlRelayLeases(RelayLeaseSteps):
         yield from self.stamp(meta.OUTBOX_TABLE, table)
         quiet_since = yield from restores.quiet_since(admin)
         if before == identity and former_table in (None, table):
-            if former_table is None and quiet_since is not None:  # after 0.2.0 nothing tells whether the tables were restored
+            if former_table is None and quiet_since is not None:  # data of 0.2.0 does not tell whether it was restored
                 yield from restores.note(admin, quiet_since, (yield from moved_outbox.last_copied(admin)))
             return False
         yield admin.change("delete from {s}.relays")

@@ -5,9 +5,9 @@ A session is named ``<pid>@<start>``, since the server reuses pids. Behind a poo
 next, so the session is named after an advisory lock that each of its transactions holds
 (``PgBouncerSessionState.take_name``).
 
-A session that cannot see its own start time has a random ``application_name`` instead, and so has a worker of 0.2.0 behind a
-pooler. PgBouncer leaves that name in place for a client without one, so it counts only together with the table locks that a
-handler transaction takes when it inserts its inbox rows.
+A session that cannot see its own start time has a random ``application_name`` instead. PgBouncer leaves that name in place for
+a client without one, so it counts only together with the table locks that a handler transaction takes when it inserts its inbox
+rows.
 """
 
 from __future__ import annotations

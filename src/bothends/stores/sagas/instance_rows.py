@@ -56,8 +56,8 @@ _decode = msgspec.msgpack.Decoder(SagaRecord).decode
 _NEW = msgspec.msgpack.encode(SagaRecord())
 _LATE_SUCCESS = ("done", "late_success")
 _STORED_LATE_SUCCESS = ("failed", "undo_failed")
-"""The status and trouble with which a late success is stored. No other step has this pair. Releases up to 0.4.0 can read it,
-and report the instance and leave it open. With a higher format, their workers could not send the instance's other undos."""
+"""The status and trouble with which a late success is stored. No other step has this pair. It is part of the stored format,
+and must not change."""
 
 
 def _translate_steps(record: SagaRecord, old: tuple[str, str], new: tuple[str, str]) -> SagaRecord:

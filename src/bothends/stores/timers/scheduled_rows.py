@@ -36,7 +36,7 @@ _TABLES: dict[Kind, tuple[Table, ...]] = {"delayed": ("outbox", "delayed"), "tim
 """The tables of each kind. Reading them in this order misses no event that a relay moves meanwhile."""
 _EQUALS_MAX = 10
 _NEVER_S = 253_370_764_800.0
-"""The year 9999. Not infinity, with which the statements of earlier releases cannot compute."""
+"""The year 9999. This value is stored, and must not change."""
 _NAMES = FIELDS.split(", ")
 _ONE = "seq = :seq and id = :id"
 _INSERT = (

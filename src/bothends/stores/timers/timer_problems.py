@@ -15,11 +15,11 @@ def timer_troubles(counts: TimerCounts, *, has_relay: bool, has_debezium: bool) 
         what = f"{timers_are} overdue, by up to {counts.overdue_s:.0f} s"
         if has_relay:
             fix = (
-                "upgrade the relays, since earlier releases do not fire timers; otherwise see `timers_not_fired` in their "
-                "log, or end the open transaction that has set or cancelled the earliest timer"
+                "see `timers_not_fired` in the relays' log, or end the open transaction that has set or cancelled the "
+                "earliest timer"
             )
         elif has_debezium:
-            fix = "start `bothends work` of this release for a service with debezium=True, or `bothends relay`"
+            fix = "start `bothends work` for a service with debezium=True, or `bothends relay`"
         else:
             what = f"{timers_are} overdue, and no relay is alive"
             fix = "start `bothends relay`"

@@ -6,7 +6,7 @@ import psycopg
 import pytest
 
 from tests.acceptance.aged import AgedServer
-from tests.releases.aged import shop
+from tests.acceptance.aging import shop
 from tests.releases.listed import BY_VERSION, RELEASES
 
 pytestmark = pytest.mark.needs("postgresql")
@@ -112,7 +112,7 @@ def test_no_effect_is_repeated_or_lost(site, move):
     assert site.effects() == [*OLD, "young", "passes", "late", "waits", *early, "new", "last"]
     assert site.dead() == []
     published = site.published()
-    assert len(published) == len(set(published)), "workers of earlier releases get no copies either"
+    assert len(published) == len(set(published)), "other programs get no copies either"
 
 
 @pytest.mark.parametrize(
@@ -161,9 +161,7 @@ def test_first_deliveries_run_however_old_they_are(site):
     assert site.effects() == ["first", "waited"]
 
 
-@pytest.mark.history
-@pytest.mark.parametrize("earlier", [EARLY, RELEASES[-1]], ids=str)
-def test_a_long_upgrade_makes_no_dead_letter_at_a_worker_of_an_earlier_release(site, earlier):
+def test_a_long_failover_makes_no_dead_letter_at_a_consumer_without_an_inbox(site):
     site.rewrite("inbox_keep=timedelta(days=8) if _EMBEDDED else None", "inbox=False")
     site.place("first")
     site.work_until("first")
@@ -172,7 +170,6 @@ def test_a_long_upgrade_makes_no_dead_letter_at_a_worker_of_an_earlier_release(s
     promote(site)
     with site.at_work("relay"):
         site.until(lambda: "waited" in site.published())
-    site.release = earlier
     with site.at_work():
         site.until(lambda: "waited" in site.effects() or site.dead())
     assert (site.effects(), site.dead()) == (["first", "waited"], [])

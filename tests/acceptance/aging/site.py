@@ -10,8 +10,8 @@ from bothends.brokers import open_broker
 from bothends.engine.repairs.topic_records import pages
 from bothends.stores import open_store
 from tests.acceptance.aged import DAY_S, AgedServer
+from tests.acceptance.aging import shop
 from tests.programs.processes import running
-from tests.releases.aged import shop
 from tests.waiting import HANG_S, until
 
 

@@ -1,4 +1,4 @@
-"""A worker of a release that stores no results runs calls whose results today's code reads."""
+"""Today's code reads the results of calls that were enqueued by 0.5.0, and run by a worker of 0.2.0, which stored none."""
 
 import json
 import os
@@ -7,12 +7,14 @@ from contextlib import closing
 
 import pytest
 
+import bothends
 from tests.django.project import Project
 from tests.django.task_projects import BACKEND, effects, write_tasks
-from tests.releases.listed import RELEASES
+from tests.releases.listed import BY_VERSION
+from tests.waiting import HANG_S
 
 pytestmark = pytest.mark.history
-[RELEASE] = [release for release in RELEASES if release.commit == "fda14bde"]
+RELEASE = BY_VERSION["0.2.0"]
 SETTINGS = f"""
 import os
 from bothends import Retry
@@ -48,19 +50,22 @@ def project(request, tmp_path):
     with closing(Project(tmp_path, request.getfixturevalue("pg_database") if request.param == "postgresql" else None)) as made:
         made.settings(SETTINGS)
         write_tasks(made, TASKS)
-        made.migrate()
+        made.manage("migrate", "--run-syncdb", **code_of(BY_VERSION["0.5.0"]))
         yield made
         made.write("go on", "")
 
 
+def code_of(release):
+    return {"PYTHONPATH": release.environment()["PYTHONPATH"]}
+
+
 def start_old(project, role):
-    return project.start("bothends", role, OLD="1", PYTHONPATH=RELEASE.environment()["PYTHONPATH"])
+    return project.start("bothends", role, OLD="1", **code_of(RELEASE))
 
 
-def value(project, expression):
-    return json.loads(
-        project.python(f"import json\nfrom shop.tasks import *\nprint(json.dumps({expression}))").splitlines()[-1]
-    )
+def value(project, expression, **variables):
+    program = f"import json\nfrom shop.tasks import *\nprint(json.dumps({expression}))"
+    return json.loads(project.python(program, **variables).splitlines()[-1])
 
 
 def shown(project, ids):
@@ -72,24 +77,27 @@ def settled(project, count):
     project.until(lambda: project.sql(f"select count(*) from {project.table('inbox')} where state <> 'k'") == [(count,)])
 
 
-def test_calls_on_an_old_worker_run_once_and_their_status_is_true_after_failures_and_a_kill(project):
-    ids = value(project, "[flaky.enqueue(until).id for until in (1, 2, 3)]")
-    start_old(project, "relay")
-    supervisor = start_old(project, "work")
+def test_their_status_is_true_after_failures_and_a_kill(project):
+    caller = code_of(BY_VERSION["0.5.0"])
+    ids = value(project, "[flaky.enqueue(until).id for until in (1, 2, 3)]", **caller)
+    relay, supervisor = start_old(project, "relay"), start_old(project, "work")
     settled(project, 3)
-    first, second, third = shown(project, ids)
-    assert first == second == ["SUCCESSFUL", 1, 0, True]  # the release keeps no record of failures before a success
-    assert third == ["FAILED", 2, 2, True]
-
-    ids = value(project, "[waits.enqueue().id]")
+    ids += value(project, "[waits.enqueue().id]", **caller)
     project.until((project.folder / "began").exists)
-    assert shown(project, ids) == [["RUNNING", 1, 0, False]]
     supervisor.kill()
     os.kill(int((project.folder / "began").read_text()), signal.SIGKILL)
-    project.until(lambda: shown(project, ids) == [["READY", 0, 0, False]])
+    relay.terminate()
+    relay.wait(HANG_S)
+
+    project.migrate()
+    first, second, third, _ = shown(project, ids)
+    assert first == second == ["SUCCESSFUL", 1, 0, True]  # the release has kept no record of failures before a success
+    assert third == ["FAILED", 2, 2, True]
+    project.until(lambda: shown(project, ids)[3] == ["READY", 0, 0, False])
 
     project.write("go on", "")
-    start_old(project, "work")
+    project.start("bothends", "run")
     settled(project, 4)
-    assert shown(project, ids) == [["SUCCESSFUL", 1, 0, True]]
-    assert effects(project) == [f"{name} by {RELEASE.version}" for name in ("flaky 1", "flaky 2", "waits")]
+    assert shown(project, ids)[3][0] == "SUCCESSFUL"
+    by_old = [f"flaky {until} by {RELEASE.version}" for until in (1, 2)]
+    assert effects(project) == [*by_old, f"waits by {bothends.__version__}"]

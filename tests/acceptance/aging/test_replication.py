@@ -4,7 +4,7 @@ import psycopg
 import pytest
 
 from tests.acceptance.aged import AgedServer
-from tests.releases.aged import shop
+from tests.acceptance.aging import shop
 from tests.waiting import until
 
 pytestmark = pytest.mark.needs("postgresql")

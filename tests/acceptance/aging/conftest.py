@@ -1,7 +1,7 @@
 import pytest
 
+from tests.acceptance.aging.site import Site
 from tests.acceptance.servers import servers
-from tests.releases.aged.site import Site
 
 
 @pytest.fixture
