@@ -15,6 +15,7 @@ from contextlib import closing, nullcontext
 from pathlib import Path
 
 from tests.releases.listed import RELEASES, ROOT, Release
+from tests.releases.stored.agency import WITH_AGENCY, Agency
 from tests.releases.stored.depot.sites import KINDS, WITH_DEPOT, Depot
 from tests.releases.stored.sites import SQLITE, Site
 
@@ -23,9 +24,28 @@ _PG_DUMP = "/usr/lib/postgresql/15/bin/pg_dump"
 
 
 def record(release: Release) -> None:
-    """Writes the data of ``release``, unless it is there. Needs the tests' PostgreSQL, and its ``pg_dump``."""
-    if (DATA / release.commit).exists():
-        return
+    """Writes the data of ``release`` that is not there yet. Needs the tests' Redis, their PostgreSQL, and its ``pg_dump``."""
+    if not (DATA / release.commit).exists():
+        _record_shop_and_depots(release)
+    for vendor in ("sqlite", "postgresql") if release in WITH_AGENCY else ():
+        if not (out := DATA / release.commit / f"agency-{vendor}").exists():
+            _record_agency(release, vendor, out)
+
+
+def _record_agency(release, vendor, out):
+    from tests.conftest import fresh_database
+
+    database = fresh_database(os.environ["BOTHENDS_TEST_POSTGRESQL_URL"]) if vendor == "postgresql" else nullcontext()
+    with (
+        tempfile.TemporaryDirectory() as scratch,
+        database as url,
+        closing(Agency(release, Path(scratch), url, os.environ["BOTHENDS_TEST_REDIS_URL"])) as agency,
+    ):
+        agency.leave()
+        _save_databases(agency, agency.folder / "events.db", out)
+
+
+def _record_shop_and_depots(release):
     from tests.conftest import fresh_database
 
     server = os.environ["BOTHENDS_TEST_POSTGRESQL_URL"]
@@ -63,6 +83,13 @@ def load_depot(depot: Depot, name: str) -> None:
     if (folder / "events.sql").exists():
         _sqlite_load(_log_of(depot), (folder / "events.sql").read_text())
     _load_database(depot, (folder / "shop.sql").read_text())
+
+
+def load_agency(agency: Agency) -> None:
+    """Fills an empty agency with what its release has recorded."""
+    folder = DATA / agency.release.commit / f"agency-{agency.vendor}"
+    _sqlite_load(agency.folder / "events.db", (folder / "events.sql").read_text())
+    _load_database(agency, (folder / "shop.sql").read_text())
 
 
 def _log_of(depot):
