@@ -156,7 +156,7 @@ def test_an_upgrade_from_a_release_without_priorities_raises_no_finding(project)
     project.manage("migrate", "--run-syncdb", **earlier)
     before = start_worker(project, "run", **earlier)
     project.python("from shop.tasks import note\nnote.enqueue('before')", **earlier)
-    project.until(lambda: effects(project) == ["before"])
+    project.until(lambda: effects(project) == ["before"] and consumer(project, **earlier)["verified"])
     stop(before)
 
     project.migrate()
