@@ -121,9 +121,10 @@ def test_a_consumers_class_must_be_able_to_read_the_producers(bothends: Cli) -> 
     assert "shop.Seen cannot read shop.Created: it changed `id`" in bothends("contracts", "write", status=1)
 
 
-def test_an_event_that_is_not_imported_does_not_go_unchecked(bothends: Cli) -> None:
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+def test_an_event_that_is_not_imported_does_not_go_unchecked(bothends: Cli, encoding: str) -> None:
     release(bothends, declared("id: int"))
-    (bothends.folder / "web.py").write_text(HEAD + "from shop import orders\n" + declared("id: int", "'only.in.web'"))
+    (bothends.folder / "web.py").write_text(HEAD + "from shop import orders\n" + declared("id: int", "'only.in.web'"), encoding)
     bothends("contracts", "check", status=2)
     assert "only.in.web" in bothends.err
 
