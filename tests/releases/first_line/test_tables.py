@@ -166,7 +166,7 @@ def test_the_lease_of_a_relay_that_was_killed_elsewhere_is_waited_for(store, mon
 def test_the_lease_of_a_relay_that_was_killed_on_this_machine_is_not_waited_for(store, caplog):
     lease(store, f"{this_process(store.dialect.has_server)}0")
     assert schema.apply(store)[0] == "first_line up"
-    assert not caplog.messages
+    assert [text.split()[0] for text in caplog.messages] == ["older_releases_unsupported"]
 
 
 @only_postgresql
