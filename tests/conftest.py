@@ -19,7 +19,7 @@ pytest.register_assert_rewrite(
 
 from tests.suite.services import ORDERS, VARIABLES  # noqa: E402
 
-_PLUGINS = "services postgresql pgbouncer tiers lanes gate turns stopwatch outcomes inputs leftovers owners"
+_PLUGINS = "services postgresql pgbouncer slow turns skips inputs leftovers owners"
 pytest_plugins = [f"tests.suite.{name}" for name in _PLUGINS.split()]
 
 # No SDK of a cloud may look for credentials at a metadata address, here or in a child process.

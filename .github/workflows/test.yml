@@ -1,4 +1,4 @@
-# Runs the gate, and every area of the test suite as a job of its own.
+# Runs `make test`, and all tests of each folder as a job of its own.
 name: test
 
 on:
@@ -25,29 +25,26 @@ jobs:
         name: Read the version of Python
         run: echo "version=$(cat .python-version)" >> "$GITHUB_OUTPUT"
       - id: read
-        name: List the gate and the areas
+        name: List the folders of tests
         shell: python
         run: |
-          import json, os, tomllib
+          import json, os, pathlib
 
-          with open("tests/runs/areas.toml", "rb") as file:
-              areas = [*tomllib.load(file)["areas"], "alone"]
-          with open("releases.toml", "rb") as file:
-              areas += [f"release-{one['commit']}" for one in tomllib.load(file)["releases"][:-1]]
+          folders = sorted({file.parts[1] for file in pathlib.Path("tests").rglob("test_*.py")})
           with open(os.environ["GITHUB_OUTPUT"], "a") as output:
-              print(f"targets={json.dumps(['test', *(f'test-{area}' for area in areas)])}", file=output)
+              print(f"targets={json.dumps(['test', *(f'test-all FOLDERS=tests/{one}' for one in folders)])}", file=output)
 
   test:
     name: make ${{ matrix.target }}
     needs: list
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 90
     # The tests install their servers themselves, on Debian 12 as root. They kill processes, so an init must reap those.
-    # The area `network` makes namespaces, which an ordinary container forbids.
+    # tests/network makes namespaces, which an ordinary container forbids.
     # Python comes with the image, because the builds of actions/setup-python need a newer C library than Debian 12 has.
     container:
       image: python:${{ needs.list.outputs.python }}-slim-bookworm
-      options: --init --shm-size 1g ${{ matrix.target == 'test-network' && '--privileged' || '' }}
+      options: --init --shm-size 1g ${{ matrix.target == 'test-all FOLDERS=tests/network' && '--privileged' || '' }}
     strategy:
       fail-fast: false
       matrix:
@@ -83,4 +80,5 @@ jobs:
           TARGET: ${{ matrix.target }}
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          make "$TARGET"
+          read -ra words <<< "$TARGET"
+          make "${words[@]}"

@@ -14,7 +14,7 @@ from tests.ports import reserved_port
 from tests.waiting import HANG_S
 
 
-@pytest.fixture(params=[pytest.param("postgresql", marks=pytest.mark.needs("postgresql")), "sqlite"])
+@pytest.fixture(params=[pytest.param("postgresql", marks=[pytest.mark.needs("postgresql"), pytest.mark.slow]), "sqlite"])
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Store]:
     """A database with our tables and nothing in them."""
     if request.param == "sqlite":

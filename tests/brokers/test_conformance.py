@@ -8,6 +8,7 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
 from bothends.testing.conformance.brokers import BrokerConformance
+from tests.brokers.basics import slow_except_log_basics
 from tests.waiting import HANG_S
 
 pytestmark = pytest.mark.usefixtures("patient")
@@ -29,12 +30,14 @@ class TestEmbedded(BrokerConformance):
         broker.close()
 
 
+@slow_except_log_basics
 class TestRabbitMQ(BrokerConformance):
     @pytest.fixture
     def broker(self, rabbitmq: Broker) -> Broker:
         return rabbitmq
 
 
+@slow_except_log_basics
 class TestKafka(BrokerConformance):
     @pytest.fixture
     def broker(self, kafka_url: str) -> Iterator[Broker]:

@@ -9,6 +9,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.pubsub.client import PubSubClient, PubSubSettings
 from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.testing.conformance.queue_brokers import QueueConformance
+from tests.brokers.basics import slow_except_queue_basics
 from tests.brokers.test_pubsub_front import Front
 
 
@@ -18,6 +19,7 @@ def _call(broker, method, request):
         return client.call(method, "", request, 60)
 
 
+@slow_except_queue_basics
 class TestPubSub(QueueConformance):
     too_large = 10_000_000
 

@@ -11,12 +11,14 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.servicebus import ServiceBusBroker
 from bothends.brokers.servicebus.namespace import Namespace
 from bothends.testing.conformance.queue_brokers import QueueConformance
+from tests.brokers.basics import slow_except_queue_basics
 
 
 def with_options(url: str, options: str) -> str:
     return f"{url}{'&' if '?' in url else '?'}{options}"
 
 
+@slow_except_queue_basics
 class TestServiceBus(QueueConformance):
     lease_s = 2.0
 

@@ -13,10 +13,12 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.brokers.sqs.layout import queue_name
 from bothends.testing.conformance.queue_brokers import QueueConformance
+from tests.brokers.basics import slow_except_queue_basics
 from tests.brokers.plain_sqs import plain_queue, sdk, topic_arn
 from tests.waiting import until
 
 
+@slow_except_queue_basics
 class TestSqs(QueueConformance):
     too_large = 262_144
 

@@ -1,4 +1,4 @@
-"""The tours through all commands are too slow for the gate, so this tells at once when a new command is missing in one."""
+"""The tours through all commands are slow, so this tells at once when a new command is missing in one."""
 
 import inspect
 

@@ -1,4 +1,4 @@
-"""Takes the pictures of the dashboard, while it mends the demo's trouble: ``make pictures``.
+"""Takes the pictures of the dashboard, while it mends the demo's trouble: ``python -m tests.docs.pictures``.
 
 With a folder as its argument it writes every page there instead: light and dark, desktop and phone.
 """

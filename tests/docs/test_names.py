@@ -15,7 +15,7 @@ from tests.docs.pages import ROOT, anchors, links
 COMMANDS = dict(commands())
 _GROUPS = {" ".join(name.split()[:n]) for name in COMMANDS for n in range(1, len(name.split()))}
 _COMMAND = re.compile(r"\bbothends (?:--debug )?([a-z]+)(?: ([a-z-]+))?([^`\n]*)")
-_OTHER_OPTIONS = {"--tier", "--bothends-accept", "--bothends-prune", "--clean"}  # of pytest and of pg_restore
+_OTHER_OPTIONS = {"--last-failed", "--bothends-accept", "--bothends-prune", "--clean"}  # of pytest and of pg_restore
 _OTHER_VARIABLES = {"BOTHENDS_APP", "BOTHENDS_DEBUG", "BOTHENDS_TEST_ORDERS"}
 
 

@@ -54,10 +54,16 @@ def _id(page: Path) -> str:
     return page.relative_to(ROOT).as_posix()
 
 
+def _case(page: Path):
+    """Only the two pages that every new user follows are not slow."""
+    marks = {"README.md": (), "docs/tutorial.md": pytest.mark.alone}.get(_id(page), pytest.mark.slow)
+    return pytest.param(page, id=_id(page), marks=marks)
+
+
 WITH_CODE = [p for p in pages() if _id(p) not in ELSEWHERE and any(b.language in ("python", "sh") for b in blocks(p))]
 
 
-@pytest.mark.parametrize("page", [p for p in WITH_CODE if not needs_servers(p)], ids=_id)
+@pytest.mark.parametrize("page", [_case(p) for p in WITH_CODE if not needs_servers(p)])
 def test_the_page_is_true_on_files(page: Path, tmp_path: Path) -> None:
     with Reader(tmp_path) as reader:
         reader.read(blocks(page))
@@ -76,7 +82,7 @@ def group_prefix(kafka_url: str) -> Iterator[str]:
         deleted.exception()
 
 
-@pytest.mark.parametrize("page", [p for p in WITH_CODE if needs_servers(p)], ids=_id)
+@pytest.mark.parametrize("page", [_case(p) for p in WITH_CODE if needs_servers(p)])
 @pytest.mark.durable
 def test_the_page_is_true_on_servers(
     page: Path,

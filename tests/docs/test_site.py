@@ -16,7 +16,7 @@ HIDDEN_PIXELS = "[...document.querySelectorAll('.table-wrapper')].map(table => t
 
 @pytest.mark.needs("chromium")
 def test_the_site_is_built_and_can_be_read() -> None:
-    """This is one test, because tests in several lanes would each build the site, which takes a minute."""
+    """This is one test, because tests in several processes would each build the site, which takes a minute."""
     done = subprocess.run(["make", "docs"], cwd=ROOT, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
     assert done.returncode == 0, done.stdout
     site = ROOT / "build" / "site"

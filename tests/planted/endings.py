@@ -31,7 +31,7 @@ def run_tests(copy: Copy, tests: Sequence[str]) -> dict[str, Ending]:
     file.write_text("")
     shutil.copy(Path(__file__).with_name("witness.py"), copy.packages / "planted_witness.py")
     witness = ["-p", "planted_witness", f"--witness-file={file}", f"--witness-foreign={copy.origin / 'src'}"]
-    done = copy.python("-m", "pytest", "--start-services", "-vv", "--color=no", *witness, *tests)
+    done = copy.python("-m", "pytest", "-m", "", "-vv", "--color=no", *witness, *tests)
     printed = "\n".join(done.stdout.strip().splitlines()[-_LINES:])
     seen: dict[str, Ending] = {}
     for test, how, text in map(json.loads, file.read_text().splitlines()):

@@ -19,9 +19,6 @@ from tests.planted.verdicts import with_fault, without_fault
 from tests.waiting import HANG_S, until
 
 CONFTEST = """
-def pytest_addoption(parser):
-    parser.addoption("--start-services", action="store_true")
-
 def pytest_collection_modifyitems(config, items):
     config.hook.pytest_deselected(items=[item for item in items if item.name == "test_server"])
     items[:] = [item for item in items if item.name != "test_server"]

@@ -1,4 +1,4 @@
-"""tests/suite/services.py: a missing service deselects with one closing line, and fails with CI=true."""
+"""tests/suite/services.py: a missing service is started, or deselects with one closing line, and fails with CI=true."""
 
 import pytest
 
@@ -24,14 +24,14 @@ def project(suite):
 
 
 @pytest.mark.parametrize("processes", [[], ["-n", "1"]], ids=["one process", "xdist"])
-def test_locally_they_are_deselected_and_one_line_says_so(project, processes):
+def test_locally_they_are_deselected_and_the_last_line_says_so(project, processes):
     result = project.runpytest_subprocess("-q", *processes)
     assert result.ret == 0
     counted = result.parseoutcomes()
     assert counted["passed"] == 1
     assert not {"skipped", "skips", "failed", "errors"} & counted.keys()
     lines = [line for line in result.outlines if line.startswith("not tested, because missing:")]
-    assert len(lines) == 1
+    assert lines == result.outlines[-1:]
     assert "kafka, postgresql, the order data" in lines[0]
 
 
@@ -62,13 +62,20 @@ def test_an_unknown_service_in_a_marker_is_an_error(project):
     assert "kafka_proxied" in result.stderr.str() + result.stdout.str()
 
 
-@pytest.mark.parametrize(("chosen", "asked"), [("plain", []), ("marker", ["up kafka"]), ("test_by", ["up kafka postgresql"])])
-def test_only_what_the_chosen_tests_need_is_started(project, chosen, asked):
-    script = project.path / "services"
-    script.write_text(f'#!/bin/sh\necho "$@" >> {project.path}/asked\necho "export BOTHENDS_TEST_KAFKA_URL=\'kafka://a b\'"\n')
-    script.chmod(0o755)
+@pytest.mark.parametrize(
+    ("options", "asked"),
+    [
+        (["-k", "plain"], []),
+        (["-k", "marker"], ["up kafka"]),
+        (["-k", "test_by"], ["up kafka postgresql"]),
+        (["--collect-only"], []),
+    ],
+)
+def test_only_what_the_tests_need_is_started(project, options, asked):
+    (project.path / "services").write_text(
+        f'#!/bin/sh\necho "$@" >> {project.path}/asked\necho "export BOTHENDS_TEST_KAFKA_URL=\'kafka://a b\'"\n'
+    )
     (project.path / "asked").touch()
-    project.makepyfile(here=f"import tests.suite.services\ntests.suite.services.SCRIPT = {str(script)!r}")
-    result = project.runpytest_subprocess("-q", "-p", "here", "--collect-only", "--start-services", "-k", chosen)
+    result = project.runpytest_subprocess("-q", *options)
     assert (project.path / "asked").read_text().splitlines() == asked
-    assert any(line.endswith("::test_by_marker") for line in result.outlines) == bool(asked)
+    assert result.parseoutcomes().get("failed", 0) == len(asked)  # test_by_marker has run

@@ -21,16 +21,21 @@ def test_the_lock_pins_everything_that_the_project_asks_for_and_names_no_server(
     lines = (ROOT / "requirements.lock").read_text().splitlines()
     pins = [line for line in lines if not line.startswith("#")]
     assert all(re.fullmatch(r"[\w.-]+==[\w.!+-]+", line) for line in pins)
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    asked = [*project["dependencies"], *(line for extra in project["optional-dependencies"].values() for line in extra)]
+    file = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    lists = [
+        file["project"]["dependencies"],
+        *file["project"]["optional-dependencies"].values(),
+        *file["dependency-groups"].values(),
+    ]
+    asked = [line for lines in lists for line in lines if isinstance(line, str)]
     names = {normalized(re.match(r"[\w.-]+", line)[0]) for line in asked} - {"bothends"}
     assert names <= {normalized(line.split("==")[0]) for line in pins}
 
 
-def test_the_extra_all_is_all_extras_but_the_test_tools():
+def test_the_extra_all_is_all_other_extras():
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
     (line,) = extras["all"]
-    assert set(re.fullmatch(r"bothends\[(.+)\]", line)[1].split(",")) == extras.keys() - {"all", "test", "docs", "dev"}
+    assert set(re.fullmatch(r"bothends\[(.+)\]", line)[1].split(",")) == extras.keys() - {"all"}
 
 
 def test_every_dependency_of_the_product_has_a_lowest_version_that_is_tested():
@@ -41,9 +46,7 @@ def test_every_dependency_of_the_product_has_a_lowest_version_that_is_tested():
 
 def test_packages_whose_private_names_are_used_have_an_upper_bound_that_the_lock_keeps():
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
-    asked = {
-        one.name: one.specifier for name in extras.keys() - {"test", "docs", "dev"} for one in map(Requirement, extras[name])
-    }
+    asked = {one.name: one.specifier for lines in extras.values() for one in map(Requirement, lines)}
     lines = (ROOT / "requirements.lock").read_text().lower().splitlines()
     locked = dict(line.split("==") for line in lines if not line.startswith("#"))
     for name in ("aiosqlite", "azure-servicebus", "paho-mqtt", "pika", "psycopg", "sqlalchemy"):

@@ -10,8 +10,6 @@ TESTS = Path(__file__).parents[1]
 MAY_READ_THE_CLOCK = {
     "waiting.py",
     "suite/leftovers.py",
-    "suite/stopwatch.py",
-    "runs/ledger.py",  # these two measure
     "histories/__main__.py",
     "histories/search.py",  # these two show progress, and end a search after its minutes
     "features/requests/bank.py",  # for `make prove`

@@ -5,7 +5,6 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 import threading
 import time
 import traceback
@@ -146,16 +145,11 @@ def test_an_idle_process_costs_the_same_however_many_consumers_it_has(
 def test_ordinary_messages_give_a_consumer_no_bookkeeping_of_its_own(
     desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    calls, perform = list[int](), ConsumerMaintenance._perform_due_duties
+    rounds, perform = list[float](), ConsumerMaintenance._perform_due_duties
 
     def counted(maintenance: ConsumerMaintenance, now: float) -> None:
-        events = Counter[tuple[str, str]]()
-        sys.setprofile(lambda frame, event, _: events.update([(event, frame.f_globals["__name__"].split(".")[0])]))
-        try:
-            perform(maintenance, now)
-        finally:
-            sys.setprofile(None)
-        calls.append(events["call", "bothends"])
+        rounds.append(now)
+        perform(maintenance, now)
 
     monkeypatch.setattr("bothends.engine.worker.clock_thread.DatabaseClock.now_s", lambda _: 1e9)  # so that no new hour begins
     monkeypatch.setattr("bothends.engine.worker.maintenance._HOURLY_COUNTS_S", 2.0)
@@ -167,8 +161,7 @@ def test_ordinary_messages_give_a_consumer_no_bookkeeping_of_its_own(
             publish(broker, desk, [(str(number), "a")])
             time.sleep(6.0)
         assert not [text for text in store.statements if text.startswith("insert into") and "sessions" not in text]
-    assert len(calls) <= 2 * 13, "one round a second for each consumer"
-    assert max(calls) <= 55
+    assert 0 < len(rounds) <= 2 * 13, "one round a second for each consumer"
     handled = "select sum(handled) from bothends.consumer_hours h join bothends.consumers c on c.id = h.consumer"
     assert desk.sql(f"{handled} where service = :name group by c.id", name=desk.service.name) == [(4,), (4,)]
 

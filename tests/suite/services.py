@@ -1,9 +1,9 @@
-"""Finds out which services a test needs, starts them on request, and decides what happens when one is missing.
+"""Finds out which services the selected tests need, starts them, and decides what happens when one is missing.
 
 A test needs a service when it uses one of the fixtures in `VARIABLES` (directly or through another fixture), or when it
-is marked `needs("kafka")`, which is for tests that choose their fixture while they run. Where the variable of a
-needed service is not set, the test is deselected and one closing line says what could not be tested; with `CI=true`
-it fails instead. Nothing is ever skipped.
+is marked `needs("kafka")`, which is for tests that choose their fixture while they run. `scripts/services` installs and
+starts each needed service whose variable is not set. If it cannot, the test is deselected, and the last line of the run says
+what was not tested; with `CI=true` the test fails instead. Nothing is ever skipped.
 """
 
 import os
@@ -75,10 +75,6 @@ def _start(services: set[str]) -> None:
         os.environ[variable] = value
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--start-services", action="store_true", help="install and start the services that the chosen tests need")
-
-
 def pytest_configure(config: pytest.Config) -> None:
     config.stash[UNTESTED] = set()
     config.addinivalue_line("markers", "needs(*services): needs these services; see tests/suite/services.py")
@@ -89,8 +85,11 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None]:
-    yield  # what -k, -m and --tier leave out needs nothing
-    if config.getoption("start_services") and (wanted := {service for item in items for service in _missing(item)}):
+    yield  # what -k and -m leave out needs nothing
+    wanted = {service for item in items for service in _missing(item)}
+    if config.getoption("collectonly"):
+        return
+    if wanted:
         _start(wanted)
     in_ci = os.environ.get("CI", "").lower() in {"1", "true"}
     kept, deselected = [], []
@@ -125,8 +124,7 @@ def pytest_testnodedown(node: pytest.Session) -> None:
     node.config.stash[UNTESTED] |= set(getattr(node, "workeroutput", {}).get("untested", ()))
 
 
-@pytest.hookimpl(trylast=True)
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
-    if untested := config.stash[UNTESTED]:
-        names = ", ".join(sorted(untested))
-        terminalreporter.write_line(f'not tested, because missing: {names} (eval "$(scripts/services up)" helps)')
+def pytest_unconfigure(config: pytest.Config) -> None:
+    """Writes the last line of the run, below pytest's own count."""
+    if (untested := config.stash.get(UNTESTED, None)) and not hasattr(config, "workerinput"):
+        config.get_terminal_writer().line(f"not tested, because missing: {', '.join(sorted(untested))} (see CONTRIBUTING.md)")

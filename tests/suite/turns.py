@@ -1,64 +1,87 @@
-"""Lets tests take turns where they would disturb each other, across lanes and across runs on this machine.
+"""Lets tests take turns where they would disturb each other, across xdist's processes and across runs on this machine.
 
-A test has its brokers to itself, since it may change their settings or count what they hold. A test of the smoke and alone
-tiers has the machine to itself. Neighbours in a file that need the same keep the turn, since they may share a fixture. Waiting
-for a turn counts neither for a test's timeout nor for its cost.
+A test has its brokers to itself, since it may change their settings or count what they hold. Neighbours in a file that need
+the same brokers keep them, since they may share a fixture. A test that is marked ``alone`` has the machine to itself. Waiting
+for a turn does not count towards a test's timeout.
 """
 
 import fcntl
 import os
 import sys
 import time
-from collections.abc import Generator
-from contextlib import ExitStack
+from collections.abc import Generator, Iterator
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
 from tests.suite.postgresql import OWN, STATE
 from tests.suite.services import served_by
-from tests.suite.tiers import listed_tier
 
 HOLDER = "PYTEST_HAS_TURN"
-"""Set while a turn is held: a pytest that the test itself starts would wait for ever."""
+"""Set while a test has its turn: a pytest that the test itself starts would wait for ever."""
 _NOT_SHARED = {*OWN, "pgbouncer", "prometheus", "chromium"}
 _LOOK_AGAIN_S = 0.02
 _SAY_AFTER_S = 300
 _GIVE_UP_AFTER_S = 3600
-_held = ExitStack()
+_NESTED = HOLDER in os.environ
+_brokers = ExitStack()
+_BROKERS_KEPT = pytest.StashKey[bool]()
 
 
-def _turns_of(item: pytest.Item) -> list[tuple[str, int]]:
-    """In one order for all, so that no two lanes wait for each other."""
-    machine = fcntl.LOCK_EX if listed_tier(item.nodeid) in ("smoke", "alone") else fcntl.LOCK_SH
-    return [("machine", machine), *((name, fcntl.LOCK_EX) for name in sorted(served_by(item) - _NOT_SHARED))]
+def _brokers_of(item: pytest.Item) -> list[str]:
+    """Returns them in one order for all tests, so that no two processes wait for each other."""
+    return sorted(served_by(item) - _NOT_SHARED)
 
 
-def _take(name: str, mode: int, test: str) -> None:
+@contextmanager
+def _turn(name: str, mode: int, test: str) -> Iterator[None]:
+    STATE.mkdir(mode=0o755, exist_ok=True, parents=True)
     path = STATE / f"turn-{name}"
     lock = os.open(path, os.O_CREAT | os.O_RDWR | os.O_NOFOLLOW, 0o600)
-    _held.callback(os.close, lock)
-    _held.callback(fcntl.flock, lock, fcntl.LOCK_UN)  # closing would not free it while a fork lives
-    for look in range(round(_GIVE_UP_AFTER_S / _LOOK_AGAIN_S)):
-        try:
-            return fcntl.flock(lock, mode | fcntl.LOCK_NB)
-        except BlockingIOError:
-            if look == round(_SAY_AFTER_S / _LOOK_AGAIN_S):
-                print(f"\n{test} waits for its turn; `lslocks` shows who has {path}", file=sys.stderr, flush=True)
-            time.sleep(_LOOK_AGAIN_S)
-    pytest.exit(f"{test} has waited {_GIVE_UP_AFTER_S} s for its turn; end the process that `lslocks` shows for {path}")
+    try:
+        for look in range(round(_GIVE_UP_AFTER_S / _LOOK_AGAIN_S)):
+            try:
+                fcntl.flock(lock, mode | fcntl.LOCK_NB)
+                break
+            except BlockingIOError:
+                if look == round(_SAY_AFTER_S / _LOOK_AGAIN_S):
+                    print(f"\n{test} waits for its turn; `lslocks` shows who has {path}", file=sys.stderr, flush=True)
+                time.sleep(_LOOK_AGAIN_S)
+        else:
+            pytest.exit(f"{test} has waited {_GIVE_UP_AFTER_S} s for its turn; end the process that `lslocks` shows for {path}")
+        yield
+    finally:
+        fcntl.flock(lock, fcntl.LOCK_UN)  # closing would not free it while a fork lives
+        os.close(lock)
+
+
+@contextmanager
+def _machine(item: pytest.Item) -> Iterator[None]:
+    """A test that must run alone waits in the doorway, so that no other test begins meanwhile."""
+    mode = fcntl.LOCK_EX if item.get_closest_marker("alone") else fcntl.LOCK_SH
+    with ExitStack() as stack:
+        with _turn("doorway", mode, item.nodeid):
+            stack.enter_context(_turn("machine", mode, item.nodeid))
+        stack.enter_context(pytest.MonkeyPatch.context()).setenv(HOLDER, str(os.getpid()))
+        yield
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, object, object]:
-    turns = _turns_of(item)
-    try:
-        if HOLDER not in os.environ:
-            STATE.mkdir(mode=0o755, exist_ok=True, parents=True)
-            for name, mode in turns:
-                _take(name, mode, item.nodeid)
-            os.environ[HOLDER] = str(os.getpid())
-            _held.callback(os.environ.pop, HOLDER, None)
+    if _NESTED:
         return (yield)
+    brokers = _brokers_of(item)
+    try:
+        for name in () if _BROKERS_KEPT in item.stash else brokers:
+            _brokers.enter_context(_turn(name, fcntl.LOCK_EX, item.nodeid))
+        with _machine(item):
+            return (yield)
     finally:
-        if nextitem is None or nextitem.path != item.path or _turns_of(nextitem) != turns:
-            _held.close()
+        if nextitem is not None and nextitem.path == item.path and _brokers_of(nextitem) == brokers:
+            nextitem.stash[_BROKERS_KEPT] = True
+        else:
+            _brokers.close()
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "alone: depends on real time, so no other test runs beside it")

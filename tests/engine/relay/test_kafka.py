@@ -50,7 +50,7 @@ INSERT = (
 @pytest.fixture(
     params=[
         pytest.param("postgresql_url", marks=pytest.mark.needs("postgresql"), id="15"),
-        pytest.param("postgresql18_url", marks=pytest.mark.needs("postgresql18"), id="18"),
+        pytest.param("postgresql18_url", marks=[pytest.mark.needs("postgresql18"), pytest.mark.slow], id="18"),
     ]
 )
 def store(request: pytest.FixtureRequest) -> Iterator[Store]:

@@ -1,1 +1,0 @@
-"""Runs the areas of the suite, and remembers what has passed. `make test-all` and its kin call it."""
