@@ -1,5 +1,8 @@
 """The memory queue under the suite that is shipped to users."""
 
+import os
+import subprocess
+import sys
 import uuid
 from contextlib import contextmanager
 
@@ -37,3 +40,14 @@ class TestMemoryQueue(QueueConformance):
 
     def limit_deliveries(self, broker, group, topic, most):
         broker.server.declare(ConsumerQueueId(group, topic), deliveries_max=most)
+
+
+@pytest.mark.slow
+def test_the_order_of_the_tests_is_the_same_in_every_process() -> None:
+    """pytest-xdist refuses to run if its processes collect different orders."""
+    listing = f"from {__name__} import TestMemoryQueue; print(*vars(TestMemoryQueue))"
+    orders = {
+        subprocess.check_output([sys.executable, "-c", listing], env=os.environ | {"PYTHONHASHSEED": str(seed)})
+        for seed in range(6)
+    }
+    assert len(orders) == 1

@@ -107,8 +107,9 @@ class QueueConformance:
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
         for act, tests in _NEEDS.items():
-            for test in set(tests) - set(vars(cls)):
-                setattr(cls, test, vars(QueueConformance)[test] if hasattr(cls, act) else None)
+            for test in tests:
+                if test not in vars(cls):
+                    setattr(cls, test, vars(QueueConformance)[test] if hasattr(cls, act) else None)
 
     @pytest.fixture
     def hasty(self, broker: Broker) -> Broker:
