@@ -9,7 +9,7 @@ STAMP := .venv/.stamp
 BIN := .venv/bin
 SERVICES := eval "$$(scripts/services up)"
 # More processes than cores, since many tests wait. They share the bytecode that pytest makes of the tests.
-PYTEST := PYTHONDONTWRITEBYTECODE= $(BIN)/pytest -q -n 4 --dist worksteal
+PYTEST := PYTHONHASHSEED=0 PYTHONDONTWRITEBYTECODE= $(BIN)/pytest -q -n 4 --dist worksteal
 FOLDERS := $(sort $(foreach file,$(wildcard tests/*/test_*.py tests/*/*/test_*.py),tests/$(word 2,$(subst /, ,$(file)))))
 # What the demo's options can ask for.
 DEMO_EXTRAS := postgresql,kafka,redis,rabbitmq,sqs,pubsub,servicebus,mqtt,web
