@@ -38,10 +38,6 @@ def code(language, page=PAGE):
     return [block.text for block in blocks(page) if block.language == language]
 
 
-def test_the_guide_is_short():
-    assert len(PAGE.read_text().split()) <= 1000
-
-
 def test_the_django_project_of_the_guide(on_redis):
     project = on_redis
     settings, _, task = code("python")

@@ -15,7 +15,7 @@ def main() -> None:
     if not has_history():
         sys.exit("this clone lacks a commit of releases.toml; correct its line, or run `git fetch --unshallow`")
     if _SERVER not in os.environ:
-        sys.exit(f"recording needs PostgreSQL, and {_SERVER} is not set; `make services` says why")
+        sys.exit(f"recording needs PostgreSQL, and {_SERVER} is not set; `scripts/services up` says why")
     for release in RELEASES:
         is_new = not (stored.DATA / release.commit).exists()
         if is_new and (wrong := formats.wrong_in_line(release, release.tree())):

@@ -3,8 +3,14 @@ import sys
 
 import pytest
 
+from tests.releases.listed import RELEASES
 from tests.releases.stored.taking_over import TakeOver
 from tests.waiting import HANG_S
+
+
+def slow_except_latest(releases):
+    """Returns the releases as parameters of a test."""
+    return [pytest.param(one, id=str(one), marks=() if one == RELEASES[-1] else pytest.mark.slow) for one in releases]
 
 
 @pytest.fixture

@@ -6,6 +6,7 @@ import pytest
 
 from tests.celery.test_losses_under_load import open_letters
 from tests.releases.stored.agency import CALLS, LEFT, WITH_AGENCY, Agency
+from tests.releases.stored.conftest import slow_except_latest
 from tests.releases.stored.record import load_agency
 
 FINISHED = [
@@ -19,7 +20,7 @@ FINISHED = [
 
 
 @pytest.mark.parametrize("vendor", ["sqlite", pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))])
-@pytest.mark.parametrize("release", WITH_AGENCY, ids=str)
+@pytest.mark.parametrize("release", slow_except_latest(WITH_AGENCY))
 def test_today_finishes_the_work(release, vendor, request, tmp_path, redis_url):
     url = request.getfixturevalue("pg_database") if vendor == "postgresql" else None
     with closing(Agency(release, tmp_path, url, redis_url)) as agency:

@@ -12,6 +12,7 @@ import bothends
 from bothends.runtime.assembly import RelayAndWorkerBuilder
 from tests.releases.listed import RELEASES
 from tests.releases.stored import rows
+from tests.releases.stored.conftest import slow_except_latest
 from tests.releases.stored.record import load
 from tests.releases.stored.sites import Site
 from tests.waiting import HANG_S, until
@@ -64,7 +65,7 @@ def test_a_file_that_the_second_release_stamped_as_its_own(check, tmp_path):
     check(Site(RELEASES[0], tmp_path), stamped=True)
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=str)
+@pytest.mark.parametrize("release", slow_except_latest(RELEASES))
 def test_recorded_data_is_taken_over_on_postgresql(release, check, tmp_path, pg_database):
     check(Site(release, tmp_path, pg_database))
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.releases.stored.conftest import slow_except_latest
 from tests.releases.stored.depot.sites import KINDS, WITH_DEPOT, Depot
 from tests.releases.stored.record import load_depot
 from tests.releases.stored.sites import SQLITE
@@ -10,7 +11,7 @@ from tests.releases.stored.sites import SQLITE
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=[pytest.mark.needs("postgresql")] * kind.on_postgresql) for name, kind in KINDS.items()]
 )
-@pytest.mark.parametrize("release", WITH_DEPOT, ids=str)
+@pytest.mark.parametrize("release", slow_except_latest(WITH_DEPOT))
 def test_today_takes_over(release, name, request, tmp_path):
     kind = KINDS[name]
     depot = Depot(release, kind, tmp_path, request.getfixturevalue("pg_database") if kind.on_postgresql else SQLITE)
