@@ -22,6 +22,8 @@ from bothends.stores import open_store
 from bothends.stores.schema import apply
 from tests.acceptance.recipes import write_files
 
+pytestmark = pytest.mark.slow
+
 
 def record(id, cents=1450):
     body = json.dumps({"order_id": 17, "cents": cents}).encode()

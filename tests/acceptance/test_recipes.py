@@ -16,6 +16,8 @@ from tests.acceptance import documents, imports, loops
 from tests.acceptance.recipes import invoices, write_files
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))])
 def url(request: pytest.FixtureRequest, tmp_path: Path) -> str:

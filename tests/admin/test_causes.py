@@ -39,6 +39,7 @@ def test_the_migration_counts_what_is_there(shelf: Shelf) -> None:
     assert [one["count"] for one in shelf.run(causes.causes(shelf.admin, DeadLetterFilter(older_than_s=86_400)))] == [2]
 
 
+@pytest.mark.slow
 def test_a_truncate_by_hand_is_counted(pg_shelf: Shelf) -> None:
     pg_shelf.letter("m1")
     pg_shelf.sql("truncate {s}.dead_letters")
@@ -132,6 +133,7 @@ class Meter:
         return result
 
 
+@pytest.mark.slow
 def test_no_question_reads_all_dead_letters(shelf: Shelf) -> None:
     big, small, admin = "b" * 16, "5" * 16, shelf.admin
     shelf.many_letters(20_000, big)

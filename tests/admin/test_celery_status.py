@@ -111,6 +111,7 @@ def test_the_consumer_has_the_lag_of_celerys_queues_which_is_no_work_for_bothend
     assert ("consumer_drain_seconds", NAME) not in reading.gauges
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("with_setup", [True, False])
 @pytest.mark.parametrize(
     ("state", "deadline_s", "what"),
@@ -157,6 +158,7 @@ def test_an_unknown_wait_is_not_shown_as_zero(relayed):
     assert [celery["oldest_wait_s"], celery["tasks"][0]["oldest_wait_s"], celery_numbers.longest_delay_s(celery)] == [None] * 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["held", "sent", "arrived", "started"])
 def test_unfinished_calls_need_a_relay_but_countdowns_do_not(shelf, state):
     add_calls(shelf, "waiting", due_s=-DAY_S)

@@ -43,6 +43,7 @@ def found(desk):
     return [problem for problem in of_consumer(numbers) if problem.kind == "failing"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "quiet_s", "failing_s"), [(10, 0, 60), (9, 300, 900), (1, 300, 900)])
 def test_ten_messages_are_failing_after_a_minute_and_one_after_fifteen(desk, count, quiet_s, failing_s):
     fail(desk, [KeyError("template")] * count)

@@ -159,6 +159,7 @@ def test_an_unknown_wait_is_not_zero(scene):
     assert ("consumer_wait_seconds", NAME) not in metrics.gauges(scene.console, numbers, status_hooks())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("options", "is_late"), [({}, False), ({"alert_late_s": 120}, True)])
 def test_a_backlog_that_stays_is_late_after_the_consumers_threshold(scene, options, is_late):
     scene = scene(**options)
@@ -171,6 +172,7 @@ def test_a_backlog_that_stays_is_late_after_the_consumers_threshold(scene, optio
         assert scene.watch.look(scene.read()).findings == []
 
 
+@pytest.mark.slow
 def test_a_bulk_behind_a_limit_raises_no_alert_until_it_stops_moving(scene):
     scene = scene(alert_late_s=30)
     scene.queue(14, age_s=70)
@@ -180,6 +182,7 @@ def test_a_bulk_behind_a_limit_raises_no_alert_until_it_stops_moving(scene):
     assert "behind messages that wait for the limit provider" in scene.alerts(20)["late"].what
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["paused = true", "seen_at = {ago:day_s}"])
 def test_a_consumer_that_is_paused_or_has_no_worker_has_only_that_alert(scene, shelf, change):
     scene = scene(alert_late_s=30)
@@ -188,6 +191,7 @@ def test_a_consumer_that_is_paused_or_has_no_worker_has_only_that_alert(scene, s
     assert set(scene.alerts(11)) in ({"paused"}, {"no_worker"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("header", [WITHDRAW_AFTER, DEADLINE])
 @pytest.mark.parametrize(("left_s", "is_late"), [(10, True), (3_600, False)])
 def test_charges_that_near_their_deadline_behind_a_limit_are_late_although_the_backlog_falls(scene, header, left_s, is_late):
@@ -231,6 +235,7 @@ def test_a_consumer_that_keeps_up_is_draining(scene):
     assert scene.numbers()["drain_s"] == 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["broker", "limit"])
 def test_a_backlog_that_grows_steadily_raises_slow_drain_after_a_minute(scene, place):
     scene = scene()
@@ -241,6 +246,7 @@ def test_a_backlog_that_grows_steadily_raises_slow_drain_after_a_minute(scene, p
     assert f"a backlog of 20 events {f'in {TOPIC}' if place == 'broker' else 'for the limit provider'}" in what
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "per_s", "readings"), [(500, 1, None), (1_000, 1, 7)])
 def test_a_burst_raises_slow_drain_only_if_it_takes_too_long(scene, count, per_s, readings):
     scene = scene(timeout_s=3_600)
@@ -302,6 +308,7 @@ def test_the_time_in_a_long_handler_is_not_a_wait(scene, shelf):
     assert scene.numbers()["oldest_wait_s"] <= 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 def test_slow_handlers_that_keep_up_raise_no_alert(scene, shelf):
     """Two messages arrive each second, and each is in its handler for a minute. None of them waits."""

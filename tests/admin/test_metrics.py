@@ -71,6 +71,7 @@ def test_200_scrapes_ask_the_database_once(service: Service, shelf: Shelf, monke
     assert (samples(figures.text())["outbox_pending{outbox=inventory}"], len(asked)) == (4, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("at_most_once", "events"), [(False, 1), (True, 1), (False, 30)])
 async def test_a_message_is_work_until_its_commit(service: Service, shelf: Shelf, at_most_once: bool, events: int) -> None:
     """All events have one key, so one partition of twelve lags, and a second worker would have nothing to do."""
@@ -126,6 +127,7 @@ async def test_a_job_is_work_until_it_is_planned_and_when_it_is_due(service: Ser
     assert scaler(service, "report") == (1, 1)
 
 
+@pytest.mark.slow
 def test_many_dead_letters_on_hold_hide_no_other(service: Service, shelf: Shelf) -> None:
     shelf.many_letters(10_001, "known")
     shelf.letter(fingerprint="new")

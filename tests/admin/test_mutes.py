@@ -107,6 +107,7 @@ def test_a_new_cause_raises_its_alert_while_the_known_cause_stays_muted(operator
     assert operator.look() == (["dead_letters"], [f"firing {STOCK}/new_cause/bb"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("examined", [1_000, 2])
 def test_a_mute_of_one_failing_type_does_not_hide_another(operator, shelf, monkeypatch, examined):
     monkeypatch.setattr("bothends.stores.operations.symptom_rows.FAILED_MAX", examined)

@@ -55,6 +55,7 @@ def end_as(shelf: Shelf, state: str) -> None:
     shelf.sql("update {s}.dead_letters set state = :state where state = 'redriven'", state=state)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("patient")
 def test_retry_all_pressed_twice(shelf: Shelf) -> None:
     admin, mended, before_kill = shelf.admin, False, LETTERS * 3 // 8

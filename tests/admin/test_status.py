@@ -138,6 +138,7 @@ def test_a_relay_that_polls_though_it_was_told_to_read_is_a_finding(shelf: Shelf
     assert finding.fix.startswith("let a superuser run `alter role ... replication` for the relay's role (on RDS: grant it")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reason", sorted(ON_THE_WAY))
 @pytest.mark.parametrize("wants", ["wal", "message"])
 def test_a_relay_on_its_way_to_the_log_is_no_finding(shelf: Shelf, wants: str, reason: str) -> None:
@@ -159,6 +160,7 @@ ALL_RIGHT = WalPrerequisites(
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("wrong", "fix"),
     [
@@ -185,6 +187,7 @@ def test_a_database_without_a_log_has_no_slots(shelf: Shelf) -> None:
     assert shelf.run(outbox_status(shelf.admin))["slots"] == []  # nobody has read anything yet
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 def test_slots_and_what_they_hold_back(pg_shelf: Shelf) -> None:
     slot = f"test_{uuid.uuid4().hex}"
@@ -210,6 +213,7 @@ def test_slots_and_what_they_hold_back(pg_shelf: Shelf) -> None:
         pg_shelf.connection.execute(Sql("select pg_drop_replication_slot(:slot)", {"slot": slot}))
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 def test_the_temporary_slot_of_auto_is_listed_beside_what_wal_has_left(pg_shelf: Shelf) -> None:
     pg_shelf.relay("reads", left_s=3600, wants="auto", source="wal")
@@ -233,6 +237,7 @@ def test_the_temporary_slot_of_auto_is_listed_beside_what_wal_has_left(pg_shelf:
         pg_shelf.connection.execute(Sql("select pg_drop_replication_slot(:slot)", {"slot": kept}))
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 def test_a_slot_of_messages_that_was_lost_is_a_finding_for_days(pg_shelf: Shelf) -> None:
     steps = PostgresqlRelaySteps(PostgresqlAdminSteps("bothends")).log(messages=True)
@@ -261,6 +266,7 @@ SLOT = {
 MISSING = SLOT | {"wal_status": "missing", "retained_bytes": None}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("slot", "wants", "says"),
     [

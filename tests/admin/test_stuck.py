@@ -359,6 +359,7 @@ def _turns_green(site: Site, but: set[str]) -> None:
     until(lambda: set(site.health()) <= but, said=site.health, meanwhile=lambda: site.lets_pass(3))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "way", "kind", "cause"), ROWS)
 def test_health_turns_red_names_the_cause_and_turns_green_again(site: Site, way: Any, kind: str, cause: str) -> None:
     site.start()
@@ -386,6 +387,7 @@ def test_a_first_start_on_an_old_backlog_gets_its_time(site: Site, monkeypatch: 
     assert site.health() == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [pytest.param("queue", id="server-queue", marks=pytest.mark.needs("postgresql", "amqp"))])
 def test_restarts_on_an_empty_queue_are_no_trouble(site: Site) -> None:
     for _ in range(3):
@@ -421,6 +423,7 @@ def nobody_runs_the_job(site: Site) -> Iterator[None]:
     site.start()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["memory"])
 @pytest.mark.parametrize(
     ("way", "kind", "cause"),
@@ -445,6 +448,7 @@ def test_a_stuck_job_turns_health_red_and_green_again(site: Site, way: Any, kind
     _turns_green(site, but=set())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["memory"])
 def test_a_worker_with_nothing_to_read_stays_healthy(site: Site) -> None:
     site.start()
@@ -554,6 +558,7 @@ worker.run(threading.Event(), threading.Event())
 """
 
 
+@pytest.mark.slow
 def test_processes_that_really_die_on_one_record(shelf: Shelf, tmp_path: Path) -> None:
     url = f"embedded:///{tmp_path}/log.db"
     with closing(Desk(shelf.store)) as desk, closing(open_broker(url)) as broker:

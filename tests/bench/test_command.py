@@ -39,6 +39,7 @@ def pretended(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[tuple[int
     return calls
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 @pytest.mark.durable
 def test_a_run_leaves_its_result_and_the_page(
@@ -54,6 +55,7 @@ def test_a_run_leaves_its_result_and_the_page(
     assert "MISSED" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 @pytest.mark.durable
 def test_quick_writes_nothing_but_the_file_asked_for(pretended: list[tuple[int | None, bool]], tmp_path: Path) -> None:
@@ -64,6 +66,7 @@ def test_quick_writes_nothing_but_the_file_asked_for(pretended: list[tuple[int |
     assert sorted(path.name for path in tmp_path.iterdir()) == ["out.json"]
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 @pytest.mark.durable
 def test_page_alone_measures_nothing(pretended: list[tuple[int | None, bool]], tmp_path: Path) -> None:

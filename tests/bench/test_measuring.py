@@ -29,7 +29,7 @@ from bothends.stores.schema import apply
 from tests.releases.listed import BY_VERSION
 from tests.waiting import HANG_S, until
 
-pytestmark = pytest.mark.durable
+pytestmark = [pytest.mark.durable, pytest.mark.slow]
 
 FIGURES = {
     "health": {

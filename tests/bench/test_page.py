@@ -118,6 +118,7 @@ def test_the_summary_of_this_project_has_every_comparison() -> None:
     assert text.count(" × ") == sum(len(comparison.peers) for comparison in summary.COMPARISONS)
 
 
+@pytest.mark.slow
 def test_the_plot_is_linked_and_the_same_results_give_the_same_bytes(results: Path) -> None:
     put(results, result("worker"), result("kill", series=True))
     target = results.parents[1] / "docs" / "benchmarks.md"
@@ -129,6 +130,7 @@ def test_the_plot_is_linked_and_the_same_results_give_the_same_bytes(results: Pa
     assert before == {path.name: path.read_bytes() for path in [*results.glob("*.svg"), target]}
 
 
+@pytest.mark.slow
 def test_only_the_table_of_the_readme_is_replaced(results: Path) -> None:
     put(results, result("latency") | {"figures": {f"{one}_p50_ms": figure([2.54], "ms", 2) for one in ("wal", "poll")}})
     readme = results.parents[1] / "README.md"

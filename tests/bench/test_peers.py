@@ -22,7 +22,7 @@ from bench.peers.records import Arrived, Records, number, records
 from bench.peers.rounds import Sizes, drop_slots, one_round
 from tests.waiting import HANG_S, until
 
-pytestmark = pytest.mark.durable
+pytestmark = [pytest.mark.durable, pytest.mark.slow]
 
 FIGURES = {
     "drain_per_s": 1000.0,

@@ -33,6 +33,7 @@ UNITS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lanes", [64, 1_000])
 @pytest.mark.parametrize("relays", [2, 3, 40, 100])
 def test_lanes_of_a_dead_relay_go_on_within_lease_and_look(relays: int, lanes: int) -> None:
@@ -42,6 +43,7 @@ def test_lanes_of_a_dead_relay_go_on_within_lease_and_look(relays: int, lanes: i
         assert history(relays, lanes, seed, same_host=True).takeover_s <= SETTINGS.renew_s
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("relays", "lanes", "idle"), [(2, 64, 0), (40, 64, 8), (100, 64, 36), (100, 1_000, 0)])
 def test_nobody_has_more_than_a_fair_share(relays: int, lanes: int, idle: int) -> None:
     """One dies and one joins, so there are as many at the end as at the beginning."""
@@ -80,6 +82,7 @@ def test_paper_is_arithmetic() -> None:
     assert scale.paper(10_000, UNITS)["relays"][0] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 @pytest.mark.durable
 def test_statements_and_round_trips_are_counted_apart() -> None:
@@ -96,6 +99,7 @@ def test_statements_and_round_trips_are_counted_apart() -> None:
         assert (found["F Query"] + found["F Execute"], found["B ReadyForQuery"]) == (3, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 @pytest.mark.durable
 def test_what_is_counted_is_ours(monkeypatch: pytest.MonkeyPatch) -> None:

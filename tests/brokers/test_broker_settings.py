@@ -35,6 +35,7 @@ def failures_of(broker, records):
 # Kafka
 
 
+@pytest.mark.slow
 def test_batches_shrink_to_the_max_message_bytes_of_a_topic(kafka_url, topic_prefix):
     """The limit is one of whole batches. A relay sends each record of a refused batch alone."""
     topic = f"{topic_prefix}small"
@@ -84,6 +85,7 @@ def stream(rabbitmq, topic_prefix):
     rabbitmq.delete_topic(name)
 
 
+@pytest.mark.slow
 def test_headers_above_frame_max_are_the_events_fault(amqp_url, stream):
     with closing(open_broker(f"{amqp_url}?frame_max=8192")) as broker:
         [error] = failures_of(broker, [Outgoing(stream, b"k", b"1", [("note", b"x" * 9_000)])]).values()
@@ -91,6 +93,7 @@ def test_headers_above_frame_max_are_the_events_fault(amqp_url, stream):
         publish(broker, [Outgoing(stream, b"k", b"x" * 20_000, [("note", b"x" * 7_000)])])
 
 
+@pytest.mark.slow
 def test_channel_max_is_named_and_partitions_that_were_given_away_free_their_channels(amqp_url, stream, monkeypatch):
     with closing(open_broker(f"{amqp_url}?channel_max=5")) as broker, closing(broker.open_records()) as records:
 
@@ -118,6 +121,7 @@ def test_channel_max_is_named_and_partitions_that_were_given_away_free_their_cha
             until(partial(polls, number))
 
 
+@pytest.mark.slow
 def test_the_last_messages_of_an_idle_stream_are_acknowledged(rabbitmq, stream, monkeypatch):
     """Else the server's ``consumer_timeout`` closes the channel."""
     acknowledged = []

@@ -257,6 +257,7 @@ MEMBER = """
 """
 
 
+@pytest.mark.slow
 def test_writers_of_several_processes_keep_their_own_order(broker: EmbeddedBroker) -> None:
     reader = CollectingTestConsumer(broker, "g", "t")
     with ExitStack() as stack:

@@ -79,6 +79,7 @@ def test_throttling_is_the_brokers_fault_only_there(azure: EventHubs, hub: Kafka
             assert (failure.blame, failure.reason) == expected
 
 
+@pytest.mark.slow
 def test_a_throttled_relay_waits_and_spends_no_attempt(
     azure: EventHubs,
     hub: KafkaBroker,
@@ -110,6 +111,7 @@ def test_no_request_is_so_large_that_the_connection_is_closed(azure: EventHubs, 
     assert (failure.blame, failure.reason, azure.too_large) == (Blame.MESSAGE, "too_large", 0)
 
 
+@pytest.mark.slow
 def test_a_group_goes_on_from_notes_that_fit(hub: KafkaBroker, topic: str) -> None:
     group, database = f"{topic}.g", DatabaseId("d" * 64, "postgresql://" + "höst," * 400)
     publish(hub, numbered(topic, 0, 4, keys=1))
@@ -199,6 +201,7 @@ def test_a_member_that_has_left_is_waited_for_as_long_as_its_session_lasts(
     assert sum(pauses) == waited_s
 
 
+@pytest.mark.slow
 def test_the_commands_say_what_to_do(azure: EventHubs, bothends: Cli, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
     monkeypatch.setenv("BOTHENDS_BROKER_URL", azure.url)
     app = bothends.folder / "shop.py"

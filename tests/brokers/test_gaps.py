@@ -74,6 +74,7 @@ def consumer_status(shelf: Shelf, broker: Any) -> dict[str, Any]:
     return consumer
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("done", [1, 3, 4, 6, 9])
 def test_the_lag_counts_records(leapt: tuple[Shelf, Any], done: int) -> None:
     shelf, broker = leapt
@@ -91,6 +92,7 @@ def test_a_position_in_records_that_a_failover_has_lost_is_reported_and_cannot_b
         resets.moves(broker, shelf.run(consumer_row(shelf.admin, GROUP)), [TOPIC], 4, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("most", [2, 5, 7, 100])
 def test_the_newest_records_reach_back_over_leaps(leapt: tuple[Shelf, Any], most: int) -> None:
     found = [int(value or b"") for page in newest(leapt[1], TOPIC, most) for value in values(page)]

@@ -41,6 +41,7 @@ def test_a_topics_name_that_kafka_refuses_is_the_topics_fault(kafka: KafkaBroker
         kafka.create_topic(name, 1)
 
 
+@pytest.mark.slow
 def test_a_topic_can_be_used_as_soon_as_it_is_made(kafka: KafkaBroker, topic_prefix: str) -> None:
     for n in range(5):
         name = f"{topic_prefix}quick-{n}"
@@ -86,6 +87,7 @@ def test_reading_does_not_touch_any_group(kafka: KafkaBroker, topic: str) -> Non
     reader.close()
 
 
+@pytest.mark.slow
 def test_several_threads_may_ask_at_once(kafka: KafkaBroker, topic: str) -> None:
     publish(kafka, numbered(topic, 0, 100))
     wrong: list[object] = []

@@ -84,6 +84,7 @@ def test_a_topic_that_comes_back_with_fewer_partitions_is_read(kafka: KafkaBroke
         assert values(reader.read(4)) == [b"old", b"0", b"1", b"2"]
 
 
+@pytest.mark.slow
 def test_a_topic_made_anew_just_before_an_assignment_is_read_from_its_start(kafka: KafkaBroker, topic: str) -> None:
     write(kafka, topic, b"old")
     with closing(CollectingTestConsumer(kafka, topic + "-g", topic)) as reader:

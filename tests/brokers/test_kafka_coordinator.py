@@ -59,6 +59,7 @@ def ask_everything_at_once(broker: KafkaBroker, round: int) -> None:
     assert [lag.result() for lag in lags] == [[Lag("t", 0, 1 if round else -1, 0, 2)]] * len(groups)
 
 
+@pytest.mark.slow
 @pytest.mark.needs("kafka")
 def test_a_new_kafka_and_a_restarted_one_answer_every_request_about_groups(node: Node) -> None:
     with closing(KafkaBroker(node.url)) as broker:
@@ -127,6 +128,7 @@ def test_a_lost_position_is_reported_with_what_a_new_leader_has(
     assert (lost.value.position, lost.value.high) == (7, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "code",
     [

@@ -10,6 +10,8 @@ import pytest
 from bothends.demo.deployment import address_of
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 
 def run(script: str, *arguments: str) -> tuple[int, str]:
     command = [sys.executable, "-c", f"HANG_S = {HANG_S}\n{textwrap.dedent(script)}", *arguments]

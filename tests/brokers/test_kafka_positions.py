@@ -50,6 +50,7 @@ def test_a_text_that_a_broker_would_refuse_is_not_sent() -> None:
         encode(OffsetCommitMetadata(database="x" * METADATA_BYTES_MAX))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at_most_once", [False, True])
 def test_every_commit_names_the_topics_id(kafka: KafkaBroker, topic: str, at_most_once: bool) -> None:
     """At the group's start, while it reads, when it leaves, and when an operator sets the position."""
@@ -96,6 +97,7 @@ def test_a_position_in_a_topic_of_the_same_name_before_is_none(kafka: KafkaBroke
     reader.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by", ["member", "operator"])
 def test_a_commit_ends_if_the_broker_falls_silent_just_before_it(
     kafka_url: str, topic: str, by: str, monkeypatch: pytest.MonkeyPatch
@@ -151,6 +153,7 @@ def test_a_refused_commit_fails_although_another_member_has_stored_the_same_offs
     reader.close()
 
 
+@pytest.mark.slow
 def test_repeated_questions_for_the_lag_share_a_client_and_see_every_change(
     kafka: KafkaBroker,
     topic: str,

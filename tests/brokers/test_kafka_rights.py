@@ -22,7 +22,7 @@ from tests.cli.conftest import Cli, bothends, project  # noqa: F401
 from tests.cli.every_command import run_every_command
 from tests.waiting import HANG_S, until
 
-pytestmark = pytest.mark.needs("kafka")
+pytestmark = [pytest.mark.needs("kafka"), pytest.mark.slow]
 USERS = ("relay", "work", "status", "create", "reset", "delete", "run", "recover", "blind", "nobody")
 """The last word of the first command in each row of the guide's table; two users with two rows; one with the rights of
 ``work`` but for Read on topics; and one without rights."""

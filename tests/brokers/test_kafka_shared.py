@@ -16,7 +16,7 @@ from bothends.testing.conformance.members import CollectingTestConsumer, numbere
 from bothends.testing.conformance.neighbours import NeighbourConformance
 from tests.waiting import HANG_S, until
 
-pytestmark = pytest.mark.usefixtures("patient")
+pytestmark = [pytest.mark.usefixtures("patient"), pytest.mark.slow]
 
 
 def transact(broker: Broker, topic: str, bodies: Sequence[bytes]) -> None:

@@ -77,6 +77,7 @@ def test_a_header_without_a_value_is_empty(kafka: KafkaBroker, topic: str) -> No
     reader.close()
 
 
+@pytest.mark.slow
 def test_aborted_and_committed_transactions_leave_gaps(kafka: KafkaBroker, topic: str) -> None:
     """Markers and aborted records take offsets; they are not delivered, and do not hold the position."""
     producer = Producer(
@@ -148,6 +149,7 @@ def test_a_topic_that_comes_later_is_read(kafka_url: str, topic_prefix: str) -> 
     kafka.close()
 
 
+@pytest.mark.slow
 def test_records_stay_with_the_client_while_all_partitions_are_briefly_paused(
     kafka: KafkaBroker,
     topic: str,
@@ -171,6 +173,7 @@ def test_records_stay_with_the_client_while_all_partitions_are_briefly_paused(
     reader.close()
 
 
+@pytest.mark.slow
 def test_a_soft_pause_becomes_a_hard_one_and_loses_nothing(
     kafka: KafkaBroker,
     topic: str,
@@ -196,6 +199,7 @@ def test_a_soft_pause_becomes_a_hard_one_and_loses_nothing(
     assert all(lag.position == lag.high for lag in kafka.lag(topic + "-g", [topic]))
 
 
+@pytest.mark.slow
 def test_a_partition_that_left_with_a_full_buffer_is_read_when_it_comes_back(
     kafka: KafkaBroker,
     topic: str,
@@ -219,6 +223,7 @@ def test_a_partition_that_left_with_a_full_buffer_is_read_when_it_comes_back(
     reader.close()
 
 
+@pytest.mark.slow
 def test_headers_count_towards_a_full_buffer(kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.subscription._LEAVE_S", 0)
     publish(kafka, [Outgoing(topic, b"k", b"", [("large", bytes(50_000))])] * 200)
@@ -296,6 +301,7 @@ MEMBER = """
 """
 
 
+@pytest.mark.slow
 def test_killed_with_the_oldest_still_in_hand(kafka: KafkaBroker, topic_prefix: str) -> None:
     """later-offset-committed-first, with SIGKILL; a static member that is restarted does not wait for its old session."""
     topic = topic_prefix + "one"
@@ -314,6 +320,7 @@ def test_killed_with_the_oldest_still_in_hand(kafka: KafkaBroker, topic_prefix: 
     kafka.delete_topic(topic)
 
 
+@pytest.mark.slow
 def test_a_topic_made_anew_is_noticed_before_a_record_is_handed_out(kafka: KafkaBroker, topic: str) -> None:
     """The client that fetches nothing until the new topic is longer than the old one was: it would go on in the middle."""
     partitions = [TopicPartition(topic, number) for number in (0, 1)]
@@ -443,6 +450,7 @@ def test_waiting_does_not_spin(kafka: KafkaBroker, topic: str) -> None:
     reader.close()
 
 
+@pytest.mark.slow
 def test_a_member_that_comes_back_with_other_topics_gets_them(kafka: KafkaBroker, topic: str) -> None:
     """The broker gives a static member that comes back what its predecessor had, and asks nobody anew: a deployment that
     changes a consumer's topics would read the old ones, and the new ones nobody would."""
@@ -464,6 +472,7 @@ def test_a_member_that_comes_back_with_other_topics_gets_them(kafka: KafkaBroker
     kafka.delete_topic(other)
 
 
+@pytest.mark.slow
 def test_a_missing_topic_is_one_warning_that_says_what_to_do(
     kafka: KafkaBroker, topic: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -480,6 +489,7 @@ def test_a_missing_topic_is_one_warning_that_says_what_to_do(
     assert told == [("WARNING", "topic_unavailable", topic, "bothends topics create")]
 
 
+@pytest.mark.slow
 def test_records_that_wait_for_the_id_of_their_topic_are_an_outage(
     kafka: KafkaBroker,
     topic: str,

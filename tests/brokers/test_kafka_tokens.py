@@ -163,6 +163,7 @@ def test_clients_do_not_wait_for_a_function_that_hangs(nowhere: str, issuer: Iss
     until(lambda: callback(None)[0] != first)
 
 
+@pytest.mark.slow
 @pytest.mark.needs("kafka")
 @pytest.mark.usefixtures("patient", "hasty")
 def test_on_a_node_events_flow_while_the_function_hangs(
@@ -185,6 +186,7 @@ def test_on_a_node_events_flow_while_the_function_hangs(
             publisher.close(HANG_S)
 
 
+@pytest.mark.slow
 @pytest.mark.needs("kafka")
 @pytest.mark.usefixtures("patient", "issuer")
 def test_on_a_node_every_kind_of_client_logs_in(node: TokenNode) -> None:
@@ -201,6 +203,7 @@ def test_on_a_node_every_kind_of_client_logs_in(node: TokenNode) -> None:
         assert [lag.position for lag in broker.lag("g", ["all"])] == [-1]
 
 
+@pytest.mark.slow
 @pytest.mark.needs("kafka")
 @pytest.mark.usefixtures("patient", "hasty")
 def test_on_a_node_clients_outlive_their_tokens_and_an_outage_of_the_issuer(

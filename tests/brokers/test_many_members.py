@@ -117,6 +117,7 @@ def process(url: str, sent: list[str]) -> Iterator[Process]:
         yield one
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 30])
 def test_idle_members_have_three_connections_and_share_each_statement(
     process: Process, monkeypatch: pytest.MonkeyPatch, count: int
@@ -191,6 +192,7 @@ def test_a_notification_during_a_read_is_not_missed(process: Process, monkeypatc
     assert values(records.read(*asked)) == [b"0"]
 
 
+@pytest.mark.slow
 def test_a_topic_without_its_table_stops_no_other(pg_database: str, sent: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.brokers.database_listener._MOST", 1)
     with Process(prepared(pg_database), pg_database, sent) as process:
@@ -207,6 +209,7 @@ def test_a_topic_without_its_table_stops_no_other(pg_database: str, sent: list[s
         process.until(lambda: healthy.records and process.seen(healthy) > seen)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", ["group_members", "group_positions"])
 def test_a_locked_group_costs_no_other_its_lease(process: Process, url: str, table: str) -> None:
     topic = process.topic()
@@ -321,6 +324,7 @@ def test_the_wait_for_a_reader_ends_with_the_poll(process: Process, monkeypatch:
     assert process.broker.topic("any").state == "missing"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [2, 3], ids=["without a listener", "without a second reader"])
 def test_a_refused_connection_is_no_outage(
     process: Process, url: str, sent: list[str], caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, limit: int
@@ -359,6 +363,7 @@ def test_in_an_outage_one_thread_tries_for_all(url: str, nowhere: str, monkeypat
         assert set(trying) <= {"bothends-listener", "bothends-topics"}
 
 
+@pytest.mark.slow
 @pytest.mark.needs("pgbouncer")
 @pytest.mark.parametrize("mode", ["transaction", "session"])
 def test_behind_a_pooler_members_poll_the_ends_and_leave_nothing_in_a_session(
@@ -380,6 +385,7 @@ def test_behind_a_pooler_members_poll_the_ends_and_leave_nothing_in_a_session(
     assert on_each_session(through, 6, state) == [([], [], "0")] * 6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["a record", "the caller", "another member"])
 def test_a_member_rests_until_it_is_needed(process: Process, cause: str) -> None:
     reader, needed, asked = process.reader(topic := process.topic(2)), threading.Event(), threading.Event()

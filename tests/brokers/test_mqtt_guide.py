@@ -11,6 +11,8 @@ from tests.docs.pages import ROOT, blocks
 from tests.docs.running import Reader
 from tests.ports import reserved_port
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.needs("mqtt")
 def test_the_guide_is_true(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:

@@ -61,6 +61,7 @@ def test_an_overwritten_note_in_mqtt_is_named_in_an_error(mqtt_url, topic_prefix
             program.publish(topic_note(topic), b"", retain=True)
 
 
+@pytest.mark.slow
 def test_an_overwritten_note_in_rabbitmq_is_named_in_an_error(amqp_url, topic_prefix):
     topic = f"{topic_prefix}odd"
     with closing(open_broker(amqp_url)) as broker:

@@ -88,6 +88,7 @@ def test_the_first_topic_makes_the_tables_also_for_several_callers_at_once(pg_da
         create(0)
 
 
+@pytest.mark.slow
 def test_services_with_databases_of_their_own_share_it(broker: Any, topic: str, groups_store: Store, tmp_path: Path) -> None:
     publish(broker, numbered(topic, 0, 3))
     for name, store in (("shop", groups_store), ("billing", open_store(prepared(f"sqlite:///{tmp_path}/billing.db")))):
@@ -108,6 +109,7 @@ def test_topics_that_share_a_table_keep_their_records_apart(broker: Any, url: st
     assert values(log_of(broker, other)) == [b"10", b"11", b"12"]
 
 
+@pytest.mark.slow
 def test_appenders_of_the_same_topics_in_any_order_leave_no_gap_and_never_deadlock(broker: Any, url: str) -> None:
     topics = [f"t{uuid.uuid4().hex}" for _ in range(2)]
     for name in topics:

@@ -55,6 +55,7 @@ class TestInTheDatabaseOfTheService(BrokerConformance):
             yield broker.grouped(groups_store)
 
 
+@pytest.mark.slow
 class TestNeighbours(NeighbourConformance):
     @pytest.fixture
     def broker(self, groups_store: Store, tmp_path) -> Iterator[Broker]:

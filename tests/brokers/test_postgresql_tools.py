@@ -205,6 +205,7 @@ def test_an_upgrade_that_fails_for_now_stops_no_start_and_no_expiry(server: Aged
     expire(url)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("left_by_restore", "new_session"), [(True, True), (False, True), (False, False)])
 def test_an_append_that_has_waited_for_the_upgrade_is_sent_again(
     server: AgedServer, url: str, left_by_restore: bool, new_session: bool
@@ -246,6 +247,7 @@ def test_records_expire_after_a_dump_is_restored_over_tables_that_were_not_upgra
     assert stored(staging) == []
 
 
+@pytest.mark.slow
 def test_a_subscription_follows_for_weeks_and_takes_over(server: AgedServer, other: AgedServer, url: str) -> None:
     create_as_released(url, "t")
     append_as_released(url, "t", 0)
@@ -279,6 +281,7 @@ def test_a_subscription_follows_for_weeks_and_takes_over(server: AgedServer, oth
     assert (readable(green, "t"), readable(green, "new")) == ([*range(5, 14)], [300])
 
 
+@pytest.mark.slow
 def test_topics_of_one_retention_expire_without_dead_rows(server: AgedServer, url: str) -> None:
     create(f"{url}?retention_days=0", "endless")
     create(url, "t")
@@ -331,6 +334,7 @@ def test_a_reader_that_meets_the_expiry_of_a_quiet_topic_keeps_its_position(serv
         assert records.read(Partition("t", 0), 3, 10) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["purge", "relay", "work"])
 def test_a_quiet_topic_expires(server: AgedServer, url: str, tmp_path: Path, command: str) -> None:
     (tmp_path / "shop.py").write_text(SHOP + CONSUMER * (command == "work"))

@@ -37,7 +37,7 @@ from tests.stores.conftest import prepared
 from tests.waiting import HANG_S, freeze, until
 from tests.wired import relay_hooks
 
-pytestmark = [pytest.mark.usefixtures("patient"), pytest.mark.needs("postgresql")]
+pytestmark = [pytest.mark.usefixtures("patient"), pytest.mark.needs("postgresql"), pytest.mark.slow]
 
 RELAY = """
 import sys, threading

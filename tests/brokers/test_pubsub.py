@@ -205,6 +205,7 @@ def test_headers_that_cannot_travel_are_the_events_fault(header, reason):
 # Publishing
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [1, 50])
 def test_a_request_has_one_key_and_all_its_events(broker, front, topic, keys):
     publish(broker, events(topic, 0, 1_000, keys=keys) + [Outgoing(topic, None, b"1", [])] * 1_001)
@@ -220,6 +221,7 @@ def test_a_request_has_at_most_10_mb(broker, front, topic):
     assert [sdk.PublishRequest.pb(one).ByteSize() <= 10_000_000 for one in front.requests["Publish"]] == [True] * 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("code", [StatusCode.UNAVAILABLE, StatusCode.RESOURCE_EXHAUSTED, StatusCode.DEADLINE_EXCEEDED, None])
 def test_key_that_stays_paused(broker, front, topic, code):
     """The first request of k0 fails after ten more of its events were handed over. None: its answer confirms nothing."""
@@ -331,6 +333,7 @@ _TO_BIGTABLE, _NO_BIGTABLE = b"\xda\x01\x03\n\x01x", b"\xda\x01\x00"
 """``bigtable_config`` on the wire: with the table x, and empty. The lowest SDK does not know that field."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "said"),
     [
@@ -440,6 +443,7 @@ def test_an_idle_wait_costs_two_requests_and_finds_a_replaced_subscription(queue
     assert caught.value.reason == "unknown_topic"
 
 
+@pytest.mark.slow
 def test_an_idle_worker_makes_360_requests_an_hour(front, topic, monkeypatch):
     """With the default wait. Each pull times out at once, and moves the reader's clock on by its time limit."""
     now_s, made, call = 0.0, [], PubSubClient.call

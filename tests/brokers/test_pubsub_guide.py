@@ -5,9 +5,13 @@ from contextlib import closing
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import pytest
+
 from bothends.brokers import open_broker
 from tests.docs.pages import ROOT, blocks
 from tests.docs.running import Reader
+
+pytestmark = pytest.mark.slow
 
 
 def test_the_guide_is_true(pubsub_url: str, tmp_path: Path) -> None:

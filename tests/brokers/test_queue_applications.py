@@ -17,6 +17,8 @@ from tests.brokers.test_servicebus_conformance import with_options
 from tests.features.requests.bank import Deployment
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 _OPTIONS = {"sqs": "wait_s=1", "pubsub": "wait_s=0.3", "servicebus": "wait_s=0.2", "mqtt": "probe=0"}
 
 

@@ -111,6 +111,7 @@ def filled(request, topic_prefix):
         yield broker, topic
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "filled", [pytest.param(name, marks=pytest.mark.needs(name)) for name in ("sqs", "amqp")], indirect=True
 )
@@ -137,6 +138,7 @@ def test_a_backlog_in_a_queue_is_late_also_while_a_long_handler_runs(filled, tmp
     assert [[problem.kind for problem in watch.look(numbers).warnings].count("late") for _ in range(2)] == [0, 1]
 
 
+@pytest.mark.slow
 def test_a_busy_worker_leaves_the_backlog_to_others(filled, tmp_path):
     post = Post(tmp_path, *filled)
     with post.working(), closing(Taker(filled[0], "other", filled[1], ordered=False)) as other:
@@ -144,6 +146,7 @@ def test_a_busy_worker_leaves_the_backlog_to_others(filled, tmp_path):
     filled[0].grouped(post.store).forget(post.consumer.name)
 
 
+@pytest.mark.slow
 def test_clean_restarts_send_nothing_to_the_native_dead_letter_queue(sqs_url, tmp_path, monkeypatch):
     monkeypatch.setattr("bothends.engine.worker.worker.SOON_S", 0.0)  # every handler is slow
     with ExitStack() as stack:
@@ -169,6 +172,7 @@ def test_clean_restarts_send_nothing_to_the_native_dead_letter_queue(sqs_url, tm
         assert [one["Attributes"]["ApproximateReceiveCount"] for one in left["Messages"]] == ["1"] * (len(BODIES) - 3)
 
 
+@pytest.mark.slow
 def test_a_worker_that_stops_runs_what_it_has_taken_for_quick_handlers(tmp_path, topic_prefix, monkeypatch):
     monkeypatch.setattr("bothends.engine.worker.worker.SOON_S", HANG_S)  # every handler is quick
     monkeypatch.setattr("bothends.engine.worker.worker._FINISHING_SHARE", 0.9)

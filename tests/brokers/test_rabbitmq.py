@@ -68,6 +68,7 @@ def placed(topic: str, number: int, type: bytes = b"order.placed") -> Outgoing:
 # Other people's programs
 
 
+@pytest.mark.slow
 def test_a_plain_consumer_binds_a_queue_of_its_own(rabbitmq: Broker, topic: str, plain: Connection) -> None:
     channel = plain.channel()
     queue = channel.queue_declare("", exclusive=True).method.queue
@@ -91,6 +92,7 @@ def test_a_plain_consumer_binds_a_queue_of_its_own(rabbitmq: Broker, topic: str,
     assert len(log_of(rabbitmq, topic)) == 3, "our consumers have all of them as well"
 
 
+@pytest.mark.slow
 def test_messages_of_a_plain_producer_are_handled(rabbitmq: Broker, topic: str, plain: Connection, topic_prefix: str) -> None:
     reader = CollectingTestConsumer(rabbitmq, f"{topic_prefix}stock", topic)
     channel = plain.channel()
@@ -126,6 +128,7 @@ def test_an_exchange_of_another_kind_is_refused(rabbitmq: Broker, topic_prefix: 
     rabbitmq.delete_topic(name)
 
 
+@pytest.mark.slow
 def test_a_queue_of_another_program_that_rejects_messages_is_named(
     rabbitmq: Broker, topic: str, plain: Connection, records: Records
 ) -> None:
@@ -169,6 +172,7 @@ def test_queues_of_another_program_with_the_names_of_streams_are_left_alone(
 # Headers
 
 
+@pytest.mark.slow
 def test_headers_that_would_be_orders_to_the_server_are_only_headers(rabbitmq: Broker, topic: str, plain: Connection) -> None:
     queue = plain.channel().queue_declare("", exclusive=True).method.queue
     headers = [
@@ -184,6 +188,7 @@ def test_headers_that_would_be_orders_to_the_server_are_only_headers(rabbitmq: B
     assert plain.channel().basic_get(queue)[0] is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("headers", "reason"), [([("n" * 256, b"")], "header"), ([("a", b"x" * 130_000)], "too_large")])
 def test_headers_that_do_not_fit_are_the_messages_fault(
     rabbitmq: Broker, topic: str, records: Records, headers: list[tuple[str, bytes]], reason: str
@@ -200,6 +205,7 @@ def test_headers_that_do_not_fit_are_the_messages_fault(
 # Topics
 
 
+@pytest.mark.slow
 def test_a_creation_that_was_interrupted_is_made_again(rabbitmq: Broker, topic: str, plain: Connection) -> None:
     publish(rabbitmq, numbered(topic, 0, 10))
     plain.channel().queue_delete(f"{topic}.about")
@@ -211,6 +217,7 @@ def test_a_creation_that_was_interrupted_is_made_again(rabbitmq: Broker, topic: 
         plain.channel().queue_declare(f"{topic}-2", passive=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("deleted", "asked"), [(None, 2), (None, 5), (0, 3), (1, 3)])
 def test_a_note_that_does_not_arrive_costs_no_event(
     rabbitmq: Broker, topic: str, plain: Connection, monkeypatch: pytest.MonkeyPatch, deleted: int | None, asked: int
@@ -229,6 +236,7 @@ def test_a_note_that_does_not_arrive_costs_no_event(
     assert values(log_of(rabbitmq, topic)) == values(left) != []
 
 
+@pytest.mark.slow
 def test_a_known_topic_does_not_seem_deleted_when_its_note_comes_late(
     topic: str, records: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -249,6 +257,7 @@ def test_a_poll_checks_a_known_topic_with_one_request(topic: str, records: Any, 
         assert (records.topic(topic), asked) == (known, ["queue_declare"])
 
 
+@pytest.mark.slow
 def test_a_note_that_comes_late_is_not_replaced(
     rabbitmq: Broker, topic: str, records: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -275,6 +284,7 @@ def test_a_note_that_comes_late_is_not_replaced(
     assert (said, after) == ((False, first), before)
 
 
+@pytest.mark.slow
 def test_a_new_topic_has_nothing_of_an_old_one_that_was_deleted_in_part(
     rabbitmq: Broker, topic: str, plain: Connection
 ) -> None:
@@ -291,6 +301,7 @@ def test_a_new_topic_has_nothing_of_an_old_one_that_was_deleted_in_part(
     assert log_of(rabbitmq, topic) == []
 
 
+@pytest.mark.slow
 def test_of_two_who_create_a_topic_one_makes_it(amqp_url: str, rabbitmq: Broker, topic_prefix: str) -> None:
     name, made = f"{topic_prefix}both", list[bool]()
 
@@ -310,6 +321,7 @@ def test_of_two_who_create_a_topic_one_makes_it(amqp_url: str, rabbitmq: Broker,
     rabbitmq.delete_topic(name)
 
 
+@pytest.mark.slow
 def test_what_retention_removes_before_it_is_read_is_reported(amqp_url: str, rabbitmq: Broker, topic_prefix: str) -> None:
     """A stream loses whole segments, a moment after another is full. Here only the first can go, so the loss is known."""
     name = f"{topic_prefix}short"
@@ -344,6 +356,7 @@ def test_what_retention_removes_before_it_is_read_is_reported(amqp_url: str, rab
     short.close()
 
 
+@pytest.mark.slow
 def test_the_border_of_two_segments_is_no_loss(amqp_url: str, rabbitmq: Broker, topic_prefix: str) -> None:
     """The server begins each segment with notes of its own, which take an offset and are never delivered."""
     name, bodies = f"{topic_prefix}segments", [b"%d" % n * 12_000 for n in range(7)]
@@ -403,6 +416,7 @@ def test_a_note_that_is_removed_as_its_reader_leaves_breaks_no_connection(
         assert RabbitMetadataStore(connection).read(name) is None
 
 
+@pytest.mark.slow
 def test_a_stream_that_is_deleted_by_hand_is_named(rabbitmq: Broker, topic: str, plain: Connection, records: Records) -> None:
     """consumer-cancelled-by-the-broker: nobody waits in silence for a queue that is gone."""
     publish(rabbitmq, numbered(topic, 0, 30))
@@ -429,6 +443,7 @@ def bound(topic: str, plain: Connection) -> None:
     channel.queue_bind(channel.queue_declare("", exclusive=True).method.queue, topic, "#")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("bound")
 def test_nothing_is_published_to_a_topic_without_one_of_its_streams(
     rabbitmq: Broker, topic: str, plain: Connection, records: Records, monkeypatch: pytest.MonkeyPatch
@@ -450,6 +465,7 @@ def test_nothing_is_published_to_a_topic_without_one_of_its_streams(
     assert not rabbitmq.create_topic(topic, 3)
 
 
+@pytest.mark.slow
 def test_an_exchange_that_another_program_makes_anew_leads_to_the_streams_again(
     rabbitmq: Broker, topic: str, plain: Connection, records: Records, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -493,6 +509,7 @@ def test_a_server_that_is_away_is_said_in_time(nowhere: str, caplog: pytest.LogC
 # Networks
 
 
+@pytest.mark.slow
 def test_a_network_that_swallows_everything_hangs_nobody(
     amqp_url: str, groups_store: Store, rabbitmq: Broker, topic: str, topic_prefix: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -71,6 +71,7 @@ def foreign(routing_key: str = "key", **properties: Any) -> Record:
 # Exchanges and streams
 
 
+@pytest.mark.slow
 def test_no_event_is_lost_to_an_exchange_that_is_declared_anew(
     rabbitmq: Broker, topic: str, plain: Connection, records: Records
 ) -> None:
@@ -80,6 +81,7 @@ def test_no_event_is_lost_to_an_exchange_that_is_declared_anew(
     assert values(log_of(rabbitmq, topic)) == [b"%d" % number for number in range(49)]
 
 
+@pytest.mark.slow
 def test_no_event_is_lost_if_another_relay_binds_a_new_exchange_before_the_confirmation(
     rabbitmq: Broker, topic: str, plain: Connection, records: Records, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -102,6 +104,7 @@ def test_no_event_is_lost_if_another_relay_binds_a_new_exchange_before_the_confi
     assert values(log_of(rabbitmq, topic)) == [b"0", b"2", b"1"]
 
 
+@pytest.mark.slow
 def test_nothing_is_confirmed_without_the_exchange_before_the_streams(topic: str, plain: Connection, records: Records) -> None:
     declare_anew(plain, topic)
     assert records.append(numbered(topic, 0, 1), HANG_S) == {}
@@ -111,6 +114,7 @@ def test_nothing_is_confirmed_without_the_exchange_before_the_streams(topic: str
     assert records.append(numbered(topic, 1, 2), HANG_S) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cut", ["unbound", "unbound twice", "declared anew"])
 def test_no_event_is_lost_when_the_way_to_the_streams_is_cut(
     rabbitmq: Broker, topic: str, plain: Connection, records: Records, cut: str
@@ -128,6 +132,7 @@ def test_no_event_is_lost_when_the_way_to_the_streams_is_cut(
     assert values(log_of(rabbitmq, topic)) == [b"0", b"1", b"2", b"3"]
 
 
+@pytest.mark.slow
 def test_creating_a_topic_binds_its_streams_again(rabbitmq: Broker, topic: str, plain: Connection) -> None:
     channel = plain.channel()
     channel.queue_unbind(f"{topic}-0", f"{topic}.others", "")
@@ -152,6 +157,7 @@ def test_a_batch_waits_for_one_answer_beside_its_confirmations(
     assert awaited == ["Exchange.Declare"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("made_by", ["this release", "an earlier one"])
 def test_no_event_is_lost_to_a_stream_that_is_declared_anew(
     rabbitmq: Broker, topic: str, plain: Connection, records: Records, made_by: str
@@ -180,6 +186,7 @@ def test_a_deleted_topic_leaves_no_exchange(rabbitmq: Broker, topic: str, plain:
             plain.channel().exchange_declare(topic + name, passive=True)
 
 
+@pytest.mark.slow
 def test_a_topic_that_is_made_anew_after_the_server_closed_its_watcher_has_a_new_id(
     rabbitmq: Broker, topic: str, records: Any
 ) -> None:
@@ -226,6 +233,7 @@ def test_a_refusal_that_ends_by_itself_is_an_outage(text: str, reason: str) -> N
     assert unavailable(ProbableAccessDeniedError(text)).reason == reason
 
 
+@pytest.mark.slow
 class TestNeighbours(NeighbourConformance):
     @pytest.fixture
     def broker(self, rabbitmq: Broker) -> Broker:
@@ -242,6 +250,7 @@ class TestNeighbours(NeighbourConformance):
 # Times
 
 
+@pytest.mark.slow
 def test_a_message_without_a_time_hides_no_newer_event(rabbitmq: Broker, topic: str, plain: Connection) -> None:
     publish(rabbitmq, numbered(topic, 0, 5))
     plain.channel().basic_publish(topic, "order.placed", b"no time")
@@ -343,6 +352,7 @@ def test_an_empty_header_is_not_the_id_none() -> None:
     assert from_record(foreign(message_id="m1", headers={"ce_id": None, "ce-id": None})).id == "m1"
 
 
+@pytest.mark.slow
 def test_odd_headers_stop_no_reader(rabbitmq: Broker, topic: str, plain: Connection) -> None:
     odd: list[dict[str, Any]] = [
         {"bothends-again-": "x"},
@@ -362,6 +372,7 @@ def test_odd_headers_stop_no_reader(rabbitmq: Broker, topic: str, plain: Connect
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["topic", "queue"])
 def test_a_message_whose_headers_nest_deeply_arrives(
     rabbitmq: Broker, topic: str, plain: Connection, topic_prefix: str, monkeypatch: pytest.MonkeyPatch, source: str
@@ -395,6 +406,7 @@ def test_a_message_whose_headers_nest_deeply_arrives(
 # Clusters
 
 
+@pytest.mark.slow
 def test_the_next_host_of_the_url_is_tried(amqp_url: str, nowhere: str, topic: str) -> None:
     with closing(open_broker(amqp_url.replace("@", f"@{nowhere},"))) as broker:
         publish(broker, numbered(topic, 0, 1))

@@ -18,7 +18,7 @@ from bothends.testing.conformance.members import CollectingTestConsumer, log_of,
 from tests.brokers.nodes import Node, RabbitMQNode
 from tests.waiting import HANG_S, until
 
-pytestmark = pytest.mark.needs("amqp")
+pytestmark = [pytest.mark.needs("amqp"), pytest.mark.slow]
 
 
 @pytest.fixture

@@ -96,6 +96,7 @@ def topic(rabbitmq: Broker, topic_prefix: str) -> Iterator[str]:
     rabbitmq.delete_topic(name)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("patient")
 def test_usual_events_take_the_short_way_in_both_directions(rabbitmq: Broker, topic: str) -> None:
     """pika reads a delivery that has not arrived as a whole."""
@@ -107,6 +108,7 @@ def test_usual_events_take_the_short_way_in_both_directions(rabbitmq: Broker, to
     assert decoded.call_count < 500
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("patient")
 def test_usual_and_other_messages_keep_their_order_with_small_frames(amqp_url: str, topic: str) -> None:
     records = [
@@ -120,6 +122,7 @@ def test_usual_and_other_messages_keep_their_order_with_small_frames(amqp_url: s
         assert [Outgoing(topic, one.key, one.value, sorted(one.headers)) for one in log_of(broker, topic)] == records
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("patient")
 @pytest.mark.parametrize(
     ("headers", "reason"),
@@ -142,6 +145,7 @@ def test_headers_that_cannot_travel_are_the_records_fault(
         assert [record.value for record in log_of(rabbitmq, topic)] == [b"next"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("patient")
 def test_headers_that_the_server_would_drop_or_fail_at_arrive(rabbitmq: Broker, topic: str) -> None:
     names = (
@@ -162,6 +166,7 @@ def test_headers_that_the_server_would_drop_or_fail_at_arrive(rabbitmq: Broker, 
     assert [Outgoing(topic, one.key, one.value, sorted(one.headers)) for one in log_of(rabbitmq, topic)] == records
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("patient")
 def test_records_are_checked_once_however_often_their_confirmation_is_awaited(
     rabbitmq: Any, topic: str, monkeypatch: pytest.MonkeyPatch

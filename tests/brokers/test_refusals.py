@@ -85,6 +85,7 @@ def site(pg_database: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest
             yield Site(desk, broker, console, caplog)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refuser", ["broker", "database"])
 def test_a_relay_reports_a_lasting_refusal_and_goes_on_when_it_is_mended(site: Site, refuser: str) -> None:
     add(site.url, 0, 3)
@@ -95,6 +96,7 @@ def test_a_relay_reports_a_lasting_refusal_and_goes_on_when_it_is_mended(site: S
         until(lambda: len(log_of(site.broker, "t")) == 3 and "refused" not in site.health())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("table", "kind"),
     [("bothends.consumers", "refused"), ("bothends_broker.owners", "refused"), ("bothends.group_positions", "worker_cut_off")],
@@ -109,6 +111,7 @@ def test_a_worker_reports_a_lasting_refusal_and_goes_on_when_it_is_mended(site: 
         until(lambda: site.desk.effects() == ["m1"] and kind not in site.health())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", ["bothends.given_ids", "bothends_broker.segments"])
 def test_a_purge_reports_a_lasting_refusal_and_goes_on_when_it_is_mended(site: Site, table: str) -> None:
     sql(site.url, "update bothends_broker.segments set closes_at = now()")

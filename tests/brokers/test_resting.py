@@ -90,6 +90,7 @@ def resting(reader: Any) -> Iterator[tuple[Future[bool], Callable[[], None]]]:
         thread.join(HANG_S)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [REDIS, AMQP, "embedded"])
 def test_the_caller_and_a_record_end_a_rest(broker: Any, topic: str, reader: Any) -> None:
     with resting(reader) as (ended, need):
@@ -102,6 +103,7 @@ def test_the_caller_and_a_record_end_a_rest(broker: Any, topic: str, reader: Any
     assert not outages.lasting({"g"}, 0.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [REDIS, AMQP, "embedded"])
 def test_a_record_between_the_poll_and_the_rest_is_not_slept_over(broker: Any, topic: str, reader: Any) -> None:
     until(lambda: reader.poll() == [] and reader.subscription._caught_up_at is not None)
@@ -109,6 +111,7 @@ def test_a_record_between_the_poll_and_the_rest_is_not_slept_over(broker: Any, t
     assert returned(lambda: reader.subscription.rest(LONG_S, bool))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [REDIS, AMQP])
 def test_another_member_ends_a_rest(broker: Any, topic: str, reader: Any) -> None:
     with resting(reader) as (ended, _), closing(CollectingTestConsumer(broker, "g", topic)) as other:

@@ -207,6 +207,7 @@ def test_a_wrong_key_is_named_and_is_no_events_fault(broker: ServiceBusBroker, t
     assert (failure.blame, failure.reason) == (Blame.TOPIC, "denied")
 
 
+@pytest.mark.slow
 def test_a_throttled_batch_is_sent_again(broker: ServiceBusBroker, topic: str) -> None:
     requests(broker, f"{topic}?busy=2")
     publish(broker, events(topic, 0, 6, keys=1))
@@ -215,6 +216,7 @@ def test_a_throttled_batch_is_sent_again(broker: ServiceBusBroker, topic: str) -
     assert requests(broker, topic)["send"] >= 3
 
 
+@pytest.mark.slow
 def test_an_idle_consumer_makes_one_request_for_each_wait(broker: ServiceBusBroker, topic: str) -> None:
     path = f"{topic}/subscriptions/{GROUP}"
     with closing(Taker(broker, GROUP, topic)) as taker:

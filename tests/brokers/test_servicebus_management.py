@@ -95,6 +95,7 @@ def busy(front: Front, monkeypatch: pytest.MonkeyPatch) -> Iterator[ServiceBusBr
         yield broker
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "trouble", [CONFLICT, THROTTLED, FAILED, UNANSWERED, DONE_UNANSWERED], ids=["409", "429", "500", "lost", "answer-lost"]
 )
@@ -174,6 +175,7 @@ def test_a_queue_is_no_topic_and_a_topic_no_queue(busy: ServiceBusBroker) -> Non
 FOREIGN = f"queue:{{}}/subscriptions/{GROUP}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("form", "ordered"), [("{}", True), (FOREIGN, True), (FOREIGN, False)], ids=["own", "foreign", "any"])
 def test_a_topic_that_does_not_support_ordering_is_reported_and_stops_no_consumer(
     broker: ServiceBusBroker, topic: str, admin: Any, caplog: pytest.LogCaptureFixture, form: str, ordered: bool
@@ -222,6 +224,7 @@ def token(number: int = 0, life: timedelta = timedelta(hours=1)) -> AccessToken:
     return AccessToken(f"sig={number}&skn=test", int(time.time() + life.total_seconds()))
 
 
+@pytest.mark.slow
 def test_all_connections_share_one_token(broker: ServiceBusBroker, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def on_the_stand_in(client: Any) -> Any:
         return lambda _, credential, **options: client(authority, credential, use_tls=False, **options)

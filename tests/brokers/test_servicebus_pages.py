@@ -11,6 +11,7 @@ from typing import Any
 from unittest.mock import Mock
 from urllib.parse import urlsplit
 
+import pytest
 from azure.core.exceptions import ServiceResponseError
 from azure.cosmos.exceptions import CosmosResourceExistsError
 from azure.servicebus import ServiceBusMessage
@@ -21,6 +22,8 @@ from tests.acceptance.recipes import write_files
 from tests.docs.pages import ROOT, blocks
 from tests.docs.running import Reader
 from tests.waiting import until
+
+pytestmark = pytest.mark.slow
 
 
 def test_the_guide_is_true(servicebus_url: str, tmp_path: Path) -> None:

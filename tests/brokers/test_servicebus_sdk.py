@@ -21,6 +21,7 @@ from tests.brokers.test_servicebus import GROUP, admin, broker, requests, topic
 __all__ = ["admin", "broker", "topic"]
 
 
+@pytest.mark.slow
 def test_a_tls_handshake_without_an_answer_is_an_outage(monkeypatch: pytest.MonkeyPatch) -> None:
     connect = socket.create_connection
     with socket.create_server(("127.0.0.1", 0)) as mute, closing(ServiceBusBroker("servicebus://test:dummy@127.0.0.1")) as far:
@@ -52,6 +53,7 @@ def test_a_batch_may_take_seconds_to_write(broker: ServiceBusBroker, topic: str,
     assert requests(broker, topic)["send"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sessions", [True, False])
 def test_a_clock_that_is_ahead_ends_no_lock(
     broker: ServiceBusBroker, topic: str, admin: Any, monkeypatch: pytest.MonkeyPatch, sessions: bool
@@ -68,6 +70,7 @@ def test_a_clock_that_is_ahead_ends_no_lock(
     assert admin.get_subscription_runtime_properties(topic, "own").active_message_count == 0
 
 
+@pytest.mark.slow
 def test_locks_without_a_session_are_renewed_by_the_one_thread_of_their_connection(
     broker: ServiceBusBroker, topic: str, admin: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -18,6 +18,8 @@ from bothends.testing.conformance.members import publish, until
 from bothends.testing.conformance.queue_brokers import Taker, events
 from tests.brokers.test_servicebus import GROUP, admin, broker, requests, topic
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["admin", "broker", "topic"]
 
 

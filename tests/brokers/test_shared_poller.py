@@ -22,7 +22,7 @@ from tests.waiting import HANG_S, until
 
 # ruff: noqa: F811
 
-pytestmark = pytest.mark.usefixtures("patient")
+pytestmark = [pytest.mark.usefixtures("patient"), pytest.mark.slow]
 
 
 class Watched:

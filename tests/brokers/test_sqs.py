@@ -191,6 +191,7 @@ def test_an_entry_keeps_the_limits_of_sns_and_comes_back_exactly(key: bytes | No
     assert (found.key, found.value, found.headers) == (key, body, headers)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("odd", ["\U0001f600", "\U00020bb7", "\t", "\x7f", "\x85"], ids=ascii)
 def test_what_sns_refuses_in_attributes_travels_as_earlier_releases_read_it(
     broker: Any, place: ConsumerQueueId, odd: str
@@ -370,6 +371,7 @@ def change_statement(broker: Any, place: ConsumerQueueId, wire: Wire, *changes: 
     set_attributes(broker, place, Policy=json.dumps({"Statement": [made | one for one in changes]}))
 
 
+@pytest.mark.slow
 def test_a_policy_that_names_the_topic_and_another_queue_is_broken_and_is_repaired(
     broker: Any, place: ConsumerQueueId, wire: Wire, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -379,6 +381,7 @@ def test_a_policy_that_names_the_topic_and_another_queue_is_broken_and_is_repair
     assert (broker.queues.state(*place).broken, caplog.text.count("60 s")) == ("", 1)
 
 
+@pytest.mark.slow
 def test_topics_create_tells_how_long_a_repaired_policy_takes(broker: Any, place: ConsumerQueueId, tmp_path: Path) -> None:
     service, _, consumer = place.group.partition(".")
     (tmp_path / "shop.py").write_text(
@@ -579,6 +582,7 @@ def far(sqs_url: str, proxies: ProxyProcessController, wire: Wire) -> Iterator[A
         yield far
 
 
+@pytest.mark.slow
 def test_broker_that_neither_accepts_nor_refuses(
     broker: Any, far: Any, proxies: ProxyProcessController, place: ConsumerQueueId, wire: Wire, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -595,6 +599,7 @@ def test_broker_that_neither_accepts_nor_refuses(
         assert [one.value for one in taker.drain(5)] == [b"%d" % n for n in range(5)]
 
 
+@pytest.mark.slow
 def test_pull_request_lost_with_the_server(
     broker: Any, far: Any, proxies: ProxyProcessController, place: ConsumerQueueId, wire: Wire, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -611,6 +616,7 @@ def test_pull_request_lost_with_the_server(
         assert [one.value for one in taker.drain(10)] == [b"%d" % n for n in range(10)]
 
 
+@pytest.mark.slow
 def test_a_thousand_events_need_few_requests(broker: Any, place: ConsumerQueueId, wire: Wire) -> None:
     """The least is 100 of each kind. The worker's first and last requests may be empty."""
     wire.requests.clear()
@@ -624,6 +630,7 @@ def test_a_thousand_events_need_few_requests(broker: Any, place: ConsumerQueueId
         assert len(set(groups)) == len(groups) <= 10
 
 
+@pytest.mark.slow
 def test_an_idle_worker_makes_only_long_polls(broker: Any, place: ConsumerQueueId, wire: Wire) -> None:
     """With the default of 20 s that makes 180 requests an hour."""
     with closing(Taker(broker, *place)) as taker:

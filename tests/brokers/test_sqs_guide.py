@@ -4,10 +4,14 @@ import uuid
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from bothends.base.config.urls import parts_of
 from bothends.brokers import open_broker
 from tests.docs.pages import ROOT, blocks
 from tests.docs.running import Reader
+
+pytestmark = pytest.mark.slow
 
 
 def test_the_guide_is_true(sqs_url: str, tmp_path: Path) -> None:

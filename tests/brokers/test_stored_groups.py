@@ -101,6 +101,7 @@ def replacement(broker: Broker, store: Store, topic: str) -> CollectingTestConsu
     return reader
 
 
+@pytest.mark.slow
 def test_a_killed_member_is_replaced_within_its_lease(
     broker: Broker, store: Store, topic: str, process: subprocess.Popen[str]
 ) -> None:
@@ -115,6 +116,7 @@ def test_a_killed_member_is_replaced_within_its_lease(
     reader.close()
 
 
+@pytest.mark.slow
 def test_a_member_that_thaws_moves_nothing(broker: Broker, store: Store, topic: str, process: subprocess.Popen[str]) -> None:
     with closing(store.connect_groups()) as holder:
         holder.begin()  # takes SQLite's lock: frozen while it writes, the member would keep that
@@ -279,6 +281,7 @@ def test_members_are_alive_while_a_handler_holds_the_database(
     broker.close()
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 def test_members_lock_positions_in_one_order(pg15_url: str) -> None:  # noqa: F811
     """The plan of an update decides in which order it locks rows, and two plans could wait for each other. Here the rows lie

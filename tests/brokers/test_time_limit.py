@@ -172,6 +172,7 @@ def test_a_position_is_stored_within_a_second(clock: Clock, topic_prefix: str) -
 # Slow answers cost no work
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("patient")
 @pytest.mark.parametrize(
     "service",

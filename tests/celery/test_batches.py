@@ -10,6 +10,8 @@ from tests.celery.project import CeleryProject, first_argument
 from tests.celery.test_refusals import QUICK
 from tests.ports import reserved_port
 
+pytestmark = pytest.mark.slow
+
 
 def test_the_neighbours_of_an_invalid_call_run_once(on_rabbitmq):
     project = on_rabbitmq

@@ -4,6 +4,8 @@ import pytest
 
 from tests.celery.test_sending import sent_directly
 
+pytestmark = pytest.mark.slow
+
 NO_NETWORK = """
 import sys
 

@@ -6,6 +6,8 @@ import pytest
 
 from tests.celery.project import CeleryProject
 
+pytestmark = pytest.mark.slow
+
 PLACE = """
 @shared_task
 def remark(name):

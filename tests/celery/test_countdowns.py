@@ -1,7 +1,11 @@
 """Countdowns wait in the database, where revocations reach them."""
 
+import pytest
+
 from tests.celery.project import first_argument
 from tests.celery.test_publishing import take
+
+pytestmark = pytest.mark.slow
 
 PLAIN_CELERY = """
 from celery import Celery

@@ -24,6 +24,7 @@ def celery_risks(project, **options):
     return [risk for risk in project.json("doctor", **options)["risks"] if risk["where"].startswith("celery")]
 
 
+@pytest.mark.slow
 def test_doctor_imports_the_tasks_and_names_those_that_may_take_a_lock(on_redis):
     on_redis.tasks(LOCKING)
     on_redis.migrate()
@@ -95,6 +96,7 @@ def sentinel_of(master, folder):
             process.wait(HANG_S)
 
 
+@pytest.mark.slow
 def test_calls_reach_a_redis_behind_sentinels_and_doctor_checks_it(on_redis, tmp_path):
     project = on_redis
     with (

@@ -1,6 +1,10 @@
 """The guide's code runs as it is printed."""
 
+import pytest
+
 from tests.docs.pages import ROOT, blocks
+
+pytestmark = pytest.mark.slow
 
 PAGE = ROOT / "docs/how-to/celery.md"
 REFERENCE = ROOT / "docs/reference/celery.md"

@@ -7,6 +7,8 @@ from bothends import ConfigError, Service
 from bothends.celery import install
 from tests.celery.test_inbox_tasks import declare, errors, nothing, succeeded
 
+pytestmark = pytest.mark.slow
+
 HOOKS = """
 import asyncio, uuid
 from celery.exceptions import MaxRetriesExceededError

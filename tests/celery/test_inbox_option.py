@@ -55,6 +55,7 @@ book.apply_async(["second"], task_id="shared", outbox=False)
 """
 
 
+@pytest.mark.slow
 def test_a_flask_task_keeps_its_context_and_takes_effect_once_for_its_id_and_arguments(on_redis):
     project = on_redis
     project.migrate()

@@ -1,6 +1,10 @@
 """Tasks with the inbox whose code runs more than once for a message, or whose message is delivered more than once."""
 
+import pytest
+
 from tests.celery.test_inbox_tasks import declare, errors, succeeded
+
+pytestmark = pytest.mark.slow
 
 CALLS_ITSELF = """
 @shared_task(bind=True, inbox=True)

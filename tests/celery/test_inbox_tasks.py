@@ -10,6 +10,8 @@ from bothends.celery.outages import wait_limit_s
 from tests.celery.test_workers import dead
 from tests.ports import reserved_port
 
+pytestmark = pytest.mark.slow
+
 IMPORTS = """
 import psycopg
 from celery import Task

@@ -10,6 +10,8 @@ from kombu import Connection
 
 from tests.waiting import freeze, until_none_left
 
+pytestmark = pytest.mark.slow
+
 CALLS = int(os.environ.get("CELERY_CALLS", "600"))
 OUTAGE_KILLS = CALLS // 250
 """For so many of the kills, which are a second apart, the broker is cut off: 20 of them with 5,000 calls."""
@@ -127,6 +129,7 @@ def freeze_when_not_fetching(project, worker, earlier, count_left):
         channel.pool.disconnect()
 
 
+@pytest.mark.alone
 @pytest.mark.parametrize("tasks", ["unchanged", "once"])
 def test_each_committed_call_takes_effect_once(project, tasks, redis_url, proxy_before):
     proxy, url = proxy_before(project.broker)

@@ -9,6 +9,8 @@ from kombu import Queue
 from tests.celery.test_publishing import take
 from tests.waiting import HANG_S, freeze
 
+pytestmark = pytest.mark.slow
+
 QUICK = """
 from bothends.celery import intervals
 intervals.LEASE_S, intervals.CHECK_EVERY_S, intervals.EMPTY_FOR_S = 6.0, 0.5, 3.0

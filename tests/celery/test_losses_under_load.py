@@ -4,11 +4,14 @@ a cause. ``CELERY_CALLS`` sets the number of calls."""
 import json
 from collections import Counter
 
+import pytest
 import redis
 from kombu import Queue
 
 from tests.celery.test_kills import CALLS, RELAYS, kills, start
 from tests.waiting import until_none_left
+
+pytestmark = [pytest.mark.slow, pytest.mark.alone]
 
 QUICK = {"LEASE_S": 4, "CHECK_EVERY_S": 0.5, "EMPTY_FOR_S": 1}
 """A stall of the machine may cause a dead letter, which is a permitted outcome beside faults."""

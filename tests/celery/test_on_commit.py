@@ -2,6 +2,10 @@
 
 import re
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 LOCKING = """
 from celery.contrib.django.task import DjangoTask
 

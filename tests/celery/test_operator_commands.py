@@ -3,10 +3,14 @@
 import os
 import signal
 
+import pytest
+
 from tests.celery.test_losses import redrive_all, register_worker, runs
 from tests.celery.test_publishing import take
 from tests.celery.test_worker_endings import prepare
 from tests.waiting import freeze
+
+pytestmark = pytest.mark.slow
 
 
 def erase(project, key):

@@ -10,6 +10,8 @@ from tests.brokers.test_redis import Server
 from tests.celery.project import first_argument
 from tests.ports import reserved_port
 
+pytestmark = pytest.mark.slow
+
 HANDLER = """
 from bothends.django import service
 from shop.events import OrderPlaced

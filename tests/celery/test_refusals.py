@@ -2,9 +2,13 @@
 
 import json
 
+import pytest
+
 from tests.celery.project import first_argument
 from tests.celery.test_losses import redrive_all
 from tests.celery.test_publishing import take
+
+pytestmark = pytest.mark.slow
 
 QUICK = """
 from bothends.celery import dispatching

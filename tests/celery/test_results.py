@@ -1,5 +1,9 @@
 """Storing a call does not use the result backend, and its result arrives all the same."""
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 OFFLINE = """
 import contextlib, gc, socket
 from unittest import mock

@@ -1,8 +1,12 @@
 """A relay must know the queue of a call in order to report its loss."""
 
+import pytest
+
 from tests.celery.test_losses import QUICK
 from tests.celery.test_publishing import take
 from tests.waiting import HANG_S
+
+pytestmark = pytest.mark.slow
 
 
 def test_lost_calls_for_a_headers_exchange_or_an_automatic_queue_are_dead_letters(on_rabbitmq):

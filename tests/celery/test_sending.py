@@ -1,5 +1,7 @@
 """Where a call goes. No relay runs here, so a call is either in the outbox or at the broker."""
 
+import pytest
+
 from tests.celery.project import first_argument
 
 
@@ -7,6 +9,7 @@ def sent_directly(project):
     return list(map(first_argument, project.take("default")))
 
 
+@pytest.mark.slow
 def test_calls_commit_and_roll_back_with_the_transaction(on_each_database):
     project = on_each_database
     project.store_results(project.broker)
@@ -43,6 +46,7 @@ def test_calls_commit_and_roll_back_with_the_transaction(on_each_database):
     assert sent_directly(project) == []
 
 
+@pytest.mark.slow
 def test_a_connection_that_kombu_has_opened_is_still_the_applications(on_rabbitmq):
     on_rabbitmq.migrate()
     program = 'note.apply_async(["direct"], outbox=False); note.delay("stored")'
@@ -61,6 +65,7 @@ def test_delay_on_commit_survives_a_kill_right_after_the_commit(on_redis):
     assert on_redis.stored() == ["note"]
 
 
+@pytest.mark.slow
 def test_calls_that_bypass_the_outbox(on_redis):
     project = on_redis
     project.tasks("@shared_task\ndef report(text): ...")
@@ -82,6 +87,7 @@ def test_calls_that_bypass_the_outbox(on_redis):
     assert project.stored() == []
 
 
+@pytest.mark.slow
 def test_waiting_for_a_call_of_the_open_transaction_raises(on_redis):
     project = on_redis
     project.store_results(project.broker)
@@ -108,6 +114,7 @@ def test_waiting_for_a_call_of_the_open_transaction_raises(on_redis):
     """)
 
 
+@pytest.mark.slow
 def test_a_call_in_a_doomed_transaction_raises(on_redis):
     on_redis.migrate()
     on_redis.script("""
@@ -125,6 +132,7 @@ def test_a_call_in_a_doomed_transaction_raises(on_redis):
     assert (on_redis.stored(), sent_directly(on_redis)) == ([], ["the report"])
 
 
+@pytest.mark.slow
 def test_a_call_that_is_too_large_is_sent_after_the_commit(on_redis):
     on_redis.migrate()
     output = on_redis.script("""
@@ -139,6 +147,7 @@ def test_a_call_that_is_too_large_is_sent_after_the_commit(on_redis):
     assert (on_redis.stored(), output.count("call_too_large")) == ([], 1)
 
 
+@pytest.mark.slow
 def test_calls_under_other_aliases_follow_their_transaction(on_redis):
     project = on_redis
     project.settings("""
@@ -159,6 +168,7 @@ def test_calls_under_other_aliases_follow_their_transaction(on_redis):
     assert output.count("call_in_other_database") == 2
 
 
+@pytest.mark.slow
 def test_delay_on_commit_follows_the_default_database_as_in_celery(on_redis):
     on_redis.migrate()
     on_redis.settings("""
@@ -174,6 +184,7 @@ def test_delay_on_commit_follows_the_default_database_as_in_celery(on_redis):
     assert on_redis.stored() == []
 
 
+@pytest.mark.slow
 def test_a_call_outside_a_transaction_needs_neither_djangos_connection_nor_the_database(on_redis, proxy_before):
     project = on_redis
     proxy, _ = proxy_before(project.url)
@@ -190,6 +201,7 @@ def test_a_call_outside_a_transaction_needs_neither_djangos_connection_nor_the_d
     assert (project.stored(), sent_directly(project)) == (["note"], ["sent"])
 
 
+@pytest.mark.slow
 def test_eager_mode_and_the_projects_own_tests_work_as_before(on_redis):
     project = on_redis
     project.tasks("once = shared_task(inbox=True, name='once')(effect)")
@@ -221,6 +233,7 @@ def test_eager_mode_and_the_projects_own_tests_work_as_before(on_redis):
     assert sent_directly(project) == ["from a test"]
 
 
+@pytest.mark.slow
 def test_a_wrong_setting_is_explained(on_redis):
     on_redis.settings('BOTHENDS["CELERY"] = "shop.celery.app"')
     assert "give the dotted path of the Celery application" in on_redis.manage("check", status=1)
@@ -228,6 +241,7 @@ def test_a_wrong_setting_is_explained(on_redis):
     assert "Celery application" in on_redis.manage("check", status=1)
 
 
+@pytest.mark.slow
 def test_the_handler_of_a_replayable_consumer_cannot_call_a_task(on_redis):
     on_redis.migrate()
     on_redis.script("""

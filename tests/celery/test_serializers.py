@@ -1,7 +1,11 @@
 """What a relay needs from the body of a call. It does not import the tasks, so it may lack their serializer."""
 
+import pytest
+
 from tests.celery.test_losses import QUICK, redrive_all, register_worker
 from tests.celery.test_publishing import take
+
+pytestmark = pytest.mark.slow
 
 OWN_SERIALIZER = """
 import json

@@ -1,7 +1,11 @@
 """A prefork pool that spawns its processes, as on macOS. They run the tasks in an unpickled copy of the Celery application."""
 
+import pytest
+
 from tests.celery.test_guide import FLASK_APPLICATION, code
 from tests.waiting import HANG_S
+
+pytestmark = pytest.mark.slow
 
 SPAWN = f"""
 import billiard, os

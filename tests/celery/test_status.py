@@ -1,5 +1,9 @@
 """``status`` follows calls through a real relay and a real Celery worker."""
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 TASKS = """
 @shared_task
 def export():

@@ -6,7 +6,7 @@ from tests.celery.test_inbox_tasks import errors, succeeded
 from tests.celery.test_losses_under_load import QUICK, count_unfinished, open_letters, shorten
 from tests.releases.listed import BY_VERSION
 
-pytestmark = pytest.mark.history
+pytestmark = [pytest.mark.history, pytest.mark.slow]
 
 ONCE = """
 if "OLD" in os.environ:

@@ -2,7 +2,11 @@
 
 import json
 
+import pytest
+
 from tests.celery.project import CeleryProject
+
+pytestmark = pytest.mark.slow
 
 TASKS = """
 @shared_task(name="send mail", bind=True)

@@ -4,11 +4,14 @@ import os
 import signal
 from contextlib import closing
 
+import pytest
 from kombu import Queue
 
 from tests.celery.project import CeleryProject
 from tests.celery.test_losses import QUICK, outlast_a_check, register_worker, runs
 from tests.waiting import HANG_S
+
+pytestmark = pytest.mark.slow
 
 WAITS = """
 @shared_task

@@ -3,8 +3,12 @@
 import json
 from collections import Counter
 
+import pytest
+
 from tests.celery.project import APP
 from tests.celery.test_publishing import take
+
+pytestmark = pytest.mark.slow
 
 ONCE = """
 from celery import Task

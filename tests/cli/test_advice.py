@@ -11,6 +11,8 @@ from bothends.testing.conformance.members import publish
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
 
+pytestmark = pytest.mark.slow
+
 LOYALTY = "inventory.loyalty"
 TWICE = "a second time"
 

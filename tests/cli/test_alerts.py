@@ -27,6 +27,8 @@ from tests.cli.conftest import SHOP, Cli
 from tests.docs.pages import ROOT
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 
 class Receiver(HTTPServer):
     def __init__(self) -> None:

@@ -9,6 +9,8 @@ from bothends.engine.repairs import redrive_jobs
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
 
+pytestmark = pytest.mark.slow
+
 
 def test_hold_and_release(bothends: Cli, shelf: Shelf) -> None:
     shelf.letter("m1", fingerprint="8f31aa", age_s=3 * 86_400)

@@ -12,6 +12,8 @@ from tests.admin.conftest import shelf as shelf
 from tests.admin.conftest import store as store
 from tests.cli.conftest import SHOP
 
+pytestmark = pytest.mark.slow
+
 on_sqlite = pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 ONLY_ARGUMENTS = "only the fields 'args' and 'kwargs' of a Celery call can be edited"
 

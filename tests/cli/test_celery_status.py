@@ -1,6 +1,10 @@
 """``status``, ``health`` and ``mute`` with Celery calls, for an application that is loaded without its Celery setup."""
 
+import pytest
+
 from tests.admin.celery_rows import add_calls, add_consumer, add_worker
+
+pytestmark = pytest.mark.slow
 
 DAY_S = 86_400
 

@@ -13,6 +13,8 @@ import pytest
 
 from bothends.cli import run
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 
 

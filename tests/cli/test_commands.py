@@ -19,6 +19,8 @@ from bothends.testing.conformance.members import publish
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
 
+pytestmark = pytest.mark.slow
+
 CHANGE = ("--by", "anna", "--reason", "test", "--yes")
 
 

@@ -13,6 +13,8 @@ from bothends.base.codecs.schemas import json_schema
 from bothends.core.compatibility import SchemaCompatibilityMode, breaks
 from tests.cli.conftest import Cli
 
+pytestmark = pytest.mark.slow
+
 HEAD = "from dataclasses import dataclass\nfrom bothends import Service, event\n"
 SERVICE = "orders = Service('orders', database='postgresql://me:hunter2@nowhere/db')\n"
 

@@ -7,6 +7,8 @@ import pytest
 from bothends.core.display import CappedCount, amount
 from bothends.web.formats import number
 
+pytestmark = pytest.mark.slow
+
 ROWS = "with recursive n (i) as (select :first union all select i + 1 from n where i < :last) insert into {s}."
 EVENT = "seq, lane, id, source, type, topic, time, version"
 VALUES = "i, 1, i, 'orders', 'order.created', 'orders.events', '2026-01-01T00:00:00Z', 1"

@@ -13,6 +13,8 @@ from bothends.stores.rows import pack_headers
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
 
+pytestmark = pytest.mark.slow
+
 ORDER = "366df32b-0788-46fe-9e8b-8bf1a6e9e2dd"
 TRACEBACK = (
     "Traceback (most recent call last):\n"

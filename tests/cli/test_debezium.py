@@ -16,6 +16,8 @@ from bothends.admin.metrics import gauges
 from bothends.web.formats import _templates
 from tests.engine.relay.test_debezium import add, database, status  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 
 def test_what_waits_for_debezium_is_not_shown_as_nothing(
     database: str,

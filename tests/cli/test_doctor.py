@@ -21,7 +21,7 @@ from tests.ports import reserved_port
 from tests.stores.objects import columns_of, text_of
 from tests.waiting import HANG_S, until
 
-pytestmark = pytest.mark.durable
+pytestmark = [pytest.mark.durable, pytest.mark.slow]
 
 
 def rules(bothends: Cli, *options: str, status: int = 0) -> list[str]:

@@ -12,6 +12,8 @@ from bothends.stores.schema import apply, status
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
 
+pytestmark = pytest.mark.slow
+
 DOWN = ("schema", "apply", "--to", "0")
 
 

@@ -9,6 +9,8 @@ from tests.cli.erasing import Shop
 from tests.cli.test_erase import KEY, url  # noqa: F401
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def shop(bothends, url, monkeypatch):  # noqa: F811

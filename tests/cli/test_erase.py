@@ -117,6 +117,7 @@ def test_no_table_and_no_file_has_the_content_of_an_erased_key(shop):
     assert shop.tables() == after
 
 
+@pytest.mark.slow
 def test_an_erased_event_never_comes_back_and_later_ones_flow(shop):
     plant(shop)
     shop.erase(KEY, "--unhandled")
@@ -144,6 +145,7 @@ def test_an_erased_event_never_comes_back_and_later_ones_flow(shop):
         shop.service.inbox.result(tx, "ledger", id="handled", source="shop", type=str)
 
 
+@pytest.mark.slow
 @only_on("sqlite")
 def test_a_command_that_is_killed_before_any_transaction_is_completed_by_the_next(shop, monkeypatch):
     """Without the broker's records, and without digests, only the messages' own rows tie ids to the key."""
@@ -174,6 +176,7 @@ def test_a_command_that_is_killed_before_any_transaction_is_completed_by_the_nex
     assert survived > 10
 
 
+@pytest.mark.slow
 def test_a_run_after_its_result_was_erased_makes_no_call_and_says_why(shop):
     with shop.working():
         shop.write(KEY, SECRET)
@@ -188,6 +191,7 @@ def test_a_run_after_its_result_was_erased_makes_no_call_and_says_why(shop):
     assert "'send' was called before" in error
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fate", "reason", "reply"), [("parked", "erased", erased.REPLY), ("not sent", "dropped", erased.NOT_BEGUN_REPLY)]
 )
@@ -210,6 +214,7 @@ def test_the_caller_of_a_parked_request_is_told(shop, fate, reason, reply):
     assert shop.tables_with(KEY) == shop.tables_with(SECRET) == set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_lost", [False, True], ids=["in the topic", "lost"])
 def test_an_event_that_has_not_arrived_is_unhandled_and_then_no_loss(shop, is_lost):
     with shop.working():
@@ -235,6 +240,7 @@ def test_an_event_that_has_not_arrived_is_unhandled_and_then_no_loss(shop, is_lo
     )
 
 
+@pytest.mark.slow
 @only_on("sqlite")
 def test_an_unread_event_is_found_however_far_its_consumer_is_behind(shop):
     with shop.working():
@@ -247,6 +253,7 @@ def test_an_unread_event_is_found_however_far_its_consumer_is_behind(shop):
     assert states(shop.erase(KEY, "--newest", "1", status=1)["unhandled"]) == ["unread"]
 
 
+@pytest.mark.slow
 @only_on("sqlite")
 def test_a_letter_that_was_given_up_is_not_said_to_be_handled(shop):
     letter = shop.shelf.letter(consumer="shop.mail")
@@ -283,6 +290,7 @@ def delay(shop, seconds):
     shop.shelf.sql("delete from {s}.held")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("leave", "is_safe"),
     [
@@ -310,6 +318,7 @@ def test_what_a_relay_may_have_read_is_not_said_to_be_given_up(shop, monkeypatch
     assert is_safe or "stop the relays" in done["unhandled"][0]["stuck"]
 
 
+@pytest.mark.slow
 def test_an_event_that_is_handled_while_the_operator_thinks_is_erased_and_not_said_to_be_given_up(shop, monkeypatch):
     def think(*_):
         with shop.working():
@@ -321,6 +330,7 @@ def test_an_event_that_is_handled_while_the_operator_thinks_is_erased_and_not_sa
     assert (shop.code.handled, shop.tables_with(SECRET)) == ([SECRET], set())
 
 
+@pytest.mark.slow
 def test_a_running_handler_is_waited_for_also_with_unhandled(shop):
     began, go_on = threading.Event(), threading.Event()
     shop.code.meet_fate = lambda _: (began.set(), go_on.wait(HANG_S))
@@ -337,6 +347,7 @@ def test_a_running_handler_is_waited_for_also_with_unhandled(shop):
     assert shop.tables_with(SECRET) == set()
 
 
+@pytest.mark.slow
 def test_a_key_that_a_worker_has_leased_stays_parked(shop):
     shop.shelf.block(state="retrying", consumer="shop.mail", wait_s=-1)
     shop.shelf.parked("m1", consumer="shop.mail")
@@ -345,6 +356,7 @@ def test_a_key_that_a_worker_has_leased_stays_parked(shop):
     assert (done["erased"], done["given_up"], shop.shelf.waiting()) == (False, [], ["m1"])
 
 
+@pytest.mark.slow
 @only_on("sqlite")
 def test_a_resend_and_an_erasure_do_not_mix_events_up(shop, monkeypatch):
     shop.write(KEY, SECRET)
@@ -363,6 +375,7 @@ def test_a_resend_and_an_erasure_do_not_mix_events_up(shop, monkeypatch):
 # Which rows
 
 
+@pytest.mark.slow
 def test_results_errors_and_replies_are_found_after_their_events_have_gone(shop, monkeypatch):
     with shop.working():
         for key, text in ((KEY, SECRET), ("bob", OTHER)):
@@ -385,6 +398,7 @@ def test_results_errors_and_replies_are_found_after_their_events_have_gone(shop,
     assert (shop.tables_with(SECRET), shop.tables_with(OTHER)) == (set(), others)
 
 
+@pytest.mark.slow
 @only_on("sqlite")
 def test_a_caller_finds_its_reply_without_the_receivers_rows(shop, monkeypatch):
     with shop.working():
@@ -396,6 +410,7 @@ def test_a_caller_finds_its_reply_without_the_receivers_rows(shop, monkeypatch):
     assert shop.tables_with(SECRET) == set()
 
 
+@pytest.mark.slow
 def test_the_audit_row_of_a_cancelled_timer_loses_its_name(shop):
     for key in (KEY, "bob"):
         with shop.transaction() as tx:
@@ -406,6 +421,7 @@ def test_the_audit_row_of_a_cancelled_timer_loses_its_name(shop):
     assert (shop.tables_with(KEY), shop.tables_with("remind bob")) == (set(), {"audit"})
 
 
+@pytest.mark.slow
 @only_on("sqlite")
 def test_a_topic_leaves_the_audit_rows_of_other_topics(shop):
     with shop.working():
@@ -418,6 +434,7 @@ def test_a_topic_leaves_the_audit_rows_of_other_topics(shop):
     assert shop.tables_with(SECRET) == set()
 
 
+@pytest.mark.slow
 @only_on("sqlite")
 def test_a_result_that_an_operator_has_typed_and_then_replaced_leaves_its_job(shop):
     with shop.working():
@@ -431,6 +448,7 @@ def test_a_result_that_an_operator_has_typed_and_then_replaced_leaves_its_job(sh
     assert shop.tables_with(SECRET) == set()
 
 
+@pytest.mark.slow
 def test_a_topic_narrows_it_and_takes_its_dead_letters_copies_along(shop):
     with shop.working():
         shop.write("7", SECRET, "dead")
@@ -442,6 +460,7 @@ def test_a_topic_narrows_it_and_takes_its_dead_letters_copies_along(shop):
     assert {one["topic"] for one in done["out_of_reach"]} - {"dead"} == {"customers", None}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("key", "typed"), [(b"\xff\x00", "base64:/wA="), (b"x" * 3000, "x" * 3000)], ids=["bytes", "long"])
 def test_keys_are_found_as_typed_in_every_part_of_a_table(shop, monkeypatch, key, typed):
     monkeypatch.setattr(key_search, "ROWS_READ", 3)
@@ -459,6 +478,7 @@ def test_keys_are_found_as_typed_in_every_part_of_a_table(shop, monkeypatch, key
     assert shop.count("inbox where state = 'x'") == shop.count("dead_letters where body is null") == 8
 
 
+@pytest.mark.slow
 @only_on("sqlite")
 def test_another_applications_messages_are_given_up_only_in_a_named_topic(shop):
     shop.shelf.letter(consumer="inventory.stock")
@@ -466,6 +486,7 @@ def test_another_applications_messages_are_given_up_only_in_a_named_topic(shop):
     assert shop.erase("k1", "--unhandled", "--topic", "orders.events")["erased"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_run", [False, True])
 def test_a_task_is_erased_by_its_id(shop, has_run):
     call = tasks.TaskCallRow(
@@ -484,6 +505,7 @@ def test_a_task_is_erased_by_its_id(shop, has_run):
         assert not shop.shelf.run(tasks.begin(shop.store.admin, "shop", "t1"))
 
 
+@pytest.mark.slow
 def test_calls_of_tasks_that_have_a_key_are_named_and_stay_until_they_are_erased_by_their_ids(shop):
     def enqueue(id, *args, **kwargs):
         text = json.dumps({"task": "a.b", "args": args, "kwargs": kwargs, "priority": 7})
@@ -507,6 +529,7 @@ def test_calls_of_tasks_that_have_a_key_are_named_and_stay_until_they_are_erased
     assert (shop.tables_with(SECRET), shop.tables_with(OTHER)) == (set(), {"tasks"})
 
 
+@pytest.mark.slow
 def test_many_keys_are_erased_in_one_pass(shop):
     plant(shop)
     shop.write("carl", "stays")
@@ -535,6 +558,7 @@ def test_keys_in_utf_16_are_refused(bothends, project, encoding):
     assert "save it as UTF-8" in bothends.err
 
 
+@pytest.mark.slow
 @only_on(POSTGRESQL)
 def test_a_publication_of_all_tables_is_met_before_anything_changes(shop):
     shop.write(KEY, SECRET)
@@ -552,6 +576,7 @@ def leave_to_debezium(shop, key):
     shop.shelf.sql("insert into {s}.meta (name, value) values ('debezium', '0')")
 
 
+@pytest.mark.slow
 @only_on(POSTGRESQL)
 @pytest.mark.parametrize(("key", "typed"), [(b"7", "7"), (None, "e1")], ids=["by its key", "by its id"])
 def test_an_event_that_waits_for_debezium_is_unhandled(shop, key, typed):
@@ -560,6 +585,7 @@ def test_an_event_that_waits_for_debezium_is_unhandled(shop, key, typed):
     assert shop.erase("e1" if key else "7")["erased"]
 
 
+@pytest.mark.slow
 @only_on(POSTGRESQL)
 def test_a_role_that_cannot_read_what_waits_for_debezium_is_told_the_right_that_it_lacks(shop):
     leave_to_debezium(shop, b"7")
@@ -578,6 +604,7 @@ def records_of(done):
     return place
 
 
+@pytest.mark.slow
 @only_on(POSTGRESQL)
 def test_the_end_of_the_brokers_records_is_that_of_their_topic(bothends, url):
     with closing(Shop(bothends, url, f"{url}{'&' if '?' in url else '?'}retention_days=14")) as shop:
@@ -591,12 +618,14 @@ def test_the_end_of_the_brokers_records_is_that_of_their_topic(bothends, url):
     assert any("all calls of Celery tasks" in one["what"] for one in done["out_of_reach"])
 
 
+@pytest.mark.slow
 @only_on("sqlite")
 @pytest.mark.parametrize("data", ["Idempotency-Key", "--effect"])
 def test_it_names_the_results_that_nothing_ties_to_a_key(shop, data):
     assert any(data in one["what"] for one in shop.erase(KEY)["out_of_reach"])
 
 
+@pytest.mark.slow
 @only_on("sqlite")
 def test_it_says_that_a_queue_cannot_be_searched(shop, monkeypatch):
     def unsearched():
@@ -610,6 +639,7 @@ def test_it_says_that_a_queue_cannot_be_searched(shop, monkeypatch):
     assert "customers" in unsearched()
 
 
+@pytest.mark.slow
 @only_on("sqlite")
 def test_a_broker_that_is_away_leaves_the_erasure_in_doubt(shop, monkeypatch):
     with shop.working():

@@ -16,6 +16,8 @@ from bothends.stores.rows import pack_headers
 from tests.cli.conftest import SHOP
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 ASKING = """
 from dataclasses import dataclass
 from bothends import RetryAfter, Service, command, event

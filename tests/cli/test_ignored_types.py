@@ -17,6 +17,8 @@ from bothends.admin import ignored_types
 from bothends.stores.consumers import recorded
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 @event("order.returned", key="order_id", topic="orders.events")
 @dataclass(frozen=True)

@@ -3,8 +3,12 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import SHOP, Cli
+
+pytestmark = pytest.mark.slow
 
 
 def test_status_and_health_show_a_job_without_a_worker(bothends: Cli, project: Path) -> None:

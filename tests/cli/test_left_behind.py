@@ -10,6 +10,8 @@ from bothends.stores import warnings
 from bothends.stores.troubles import HealthProblem
 from tests.cli.conftest import SHOP
 
+pytestmark = pytest.mark.slow
+
 JOB = 'inventory.job("count", cron="30 2 * * *"{more})(lambda run: None)\n'
 
 

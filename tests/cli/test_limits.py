@@ -12,6 +12,8 @@ from bothends.stores.rows import OrderingKey, ParkedOrDeadMessage, pack_headers
 from bothends.stores.steps import run
 from tests.cli.conftest import SHOP
 
+pytestmark = pytest.mark.slow
+
 ACME = AppliedLimit.of_value("tenant", "acme", is_secret=False)
 
 

@@ -13,6 +13,8 @@ from bothends import cli
 from tests.conftest import fresh_database
 from tests.docs.pages import ROOT, blocks
 
+pytestmark = pytest.mark.slow
+
 SLOTS = "select count(*) from pg_replication_slots where database = current_database()"
 PUBLICATIONS = "select count(*) from pg_publication"
 

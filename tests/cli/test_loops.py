@@ -17,7 +17,7 @@ from tests.cli.conftest import Cli
 from tests.cli.test_downgrades import store as store
 from tests.waiting import until
 
-pytestmark = pytest.mark.needs("postgresql")
+pytestmark = [pytest.mark.needs("postgresql"), pytest.mark.slow]
 LOOP = "inventory.counts"
 
 

@@ -96,6 +96,7 @@ async def test_workers_in_the_application_do_not_start(shop):
             pytest.fail("the workers have started")
 
 
+@pytest.mark.slow
 @each_reader
 def test_doctor_and_the_contract_check_report_it(shop, bothends):
     bothends("contracts", "check", status=2)
@@ -103,6 +104,7 @@ def test_doctor_and_the_contract_check_report_it(shop, bothends):
     assert "upcaster" in [risk["rule"] for risk in bothends.json("doctor", status=1)["risks"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reader", ["handler"])
 @pytest.mark.parametrize("verb", ["run", "work", "check"])
 def test_a_command_that_runs_handlers_refuses_it(shop, bothends, verb):

@@ -1,8 +1,12 @@
 """``mute`` and ``unmute``, and how ``health`` shows a muted problem."""
 
+import pytest
+
 from bothends.stores import warnings
 from bothends.stores.troubles import HealthProblem
 from tests.cli.conftest import SHOP
+
+pytestmark = pytest.mark.slow
 
 NOTE = ("--until", "2h", "--reason", "ticket 7", "--by", "anna", "--yes")
 

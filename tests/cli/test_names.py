@@ -7,6 +7,8 @@ import pytest
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
 
+pytestmark = pytest.mark.slow
+
 CHANGE = ("--by", "anna", "--reason", "test", "--yes")
 PREFIXED = "ncpsy.inventory.stock"
 

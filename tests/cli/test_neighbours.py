@@ -10,6 +10,8 @@ from bothends.service.application import load
 from tests.cli.conftest import SHOP
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 DAY_S = 86_400.0
 JOBS = """
 from datetime import timedelta

@@ -37,6 +37,7 @@ def assert_inert(text):
     assert not re.search("[\x07\x9b\u202e]|\x1b(?!\\[[0-9;]*m)", text)  # the colours are the command's own
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("terminal", [False, True])
 @pytest.mark.parametrize(
     "line", ["dead list", "dead list --group fingerprint", "dead show 1", "trace m1", "dead edit 1 --body new.json --yes"]
@@ -62,6 +63,7 @@ def test_a_traceback_in_a_text_log_does_not_steer_the_terminal():
     assert_inert(TextLogFormatter().format(record))
 
 
+@pytest.mark.slow
 def test_a_body_with_unusual_characters_is_shown_as_text(bothends, shelf):
     text = "12\u00a0kg, Stra\u00ad\u00dfe, \U0001f469\u200d\U0001f4bb, \ufffd"
     shelf.letter(body=f"{text}\x9b\u202e".encode())
@@ -76,6 +78,7 @@ def test_an_edit_that_changes_nothing_leaves_a_tombstone(bothends, shelf, monkey
     assert shelf.one("select body from {s}.dead_letters") is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", DEEP)
 def test_deep_json_is_shown_as_it_is(bothends, shelf, shape):
     shelf.letter(body=DEEP[shape])
@@ -88,6 +91,7 @@ def test_deep_json_is_shown_as_it_is(bothends, shelf, shape):
         tracemalloc.stop()
 
 
+@pytest.mark.slow
 def test_deep_json_as_a_new_body_is_refused_for_a_redrive(bothends, shelf, project):
     readable_letter(shelf)
     levels = 1_000_000  # Python 3.14 reads as many as its stack holds
@@ -119,6 +123,7 @@ def test_a_long_name_is_not_read_again_for_each_value_below_it():
     assert paths == ["n" * 1000]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["new.json", "-"])
 def test_a_new_body_has_a_limit(bothends, shelf, project, monkeypatch, source):
     shelf.letter()
@@ -162,6 +167,7 @@ def test_the_diff_of_a_large_body_has_only_what_changed():
     assert [line for line in lines[2:] if line[0] in "+-"] == ['-"count": 1', '+"count": 2', "+more", '-"count": 1']
 
 
+@pytest.mark.slow
 @given(*[st.text("abc", max_size=30)] * 2, st.sampled_from([1, 25]))
 def test_a_diff_turns_the_old_body_into_the_new(old, new, times):
     old, new, made, at = old * times, new * times, "", 0
@@ -190,6 +196,7 @@ def test_a_message_steers_no_terminal_and_forges_no_line_in_the_applications_own
     assert record.id == STEERING
 
 
+@pytest.mark.slow
 def test_a_body_that_is_cut_is_not_said_to_be_whole(bothends, shelf):
     whole, cut = (str(shelf.letter(f"m{size}", body=b"a" * size)) for size in (100_000, 100_001))
     assert [bothends.json("dead", "show", number)["body_cut"] for number in (whole, cut)] == [False, True]

@@ -12,6 +12,8 @@ import pytest
 
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 SCRIPT = Path(__file__).parents[1] / "programs" / "operator.sh"
 BIN = Path(sys.executable).parent
 APP = """

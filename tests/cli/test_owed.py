@@ -11,6 +11,8 @@ import pytest
 from tests.cli.conftest import SHOP
 from tests.cli.test_left_behind import JOB, start
 
+pytestmark = pytest.mark.slow
+
 WITHOUT_CONSUMER = SHOP.partition("stock = ")[0]
 FORGET = ("consumers", "forget", "inventory.stock", "--yes")
 

@@ -8,7 +8,7 @@ from tests.cli.conftest import Cli
 from tests.cli.every_command import APP, run_every_command
 from tests.suite.pgbouncer import SESSION_STATE, on_each_session
 
-pytestmark = pytest.mark.needs("postgresql", "pgbouncer")
+pytestmark = [pytest.mark.needs("postgresql", "pgbouncer"), pytest.mark.slow]
 SESSIONS = 12
 
 

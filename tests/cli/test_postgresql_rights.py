@@ -8,6 +8,8 @@ import pytest
 from tests.cli.conftest import Cli
 from tests.cli.every_command import run_every_command
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("keep", [False, True])
 def test_the_commands_need_only_the_documented_rights(bothends: Cli, pg_database: str, keep: bool) -> None:

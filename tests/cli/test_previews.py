@@ -12,6 +12,8 @@ from bothends.message import RecordPosition
 from bothends.stores.rows import pack_headers
 from tests.cli.conftest import SHOP
 
+pytestmark = pytest.mark.slow
+
 DOCS = Path(__file__).parents[2] / "docs"
 REDRIVE = ("dead", "redrive", "--consumer", "stock")
 

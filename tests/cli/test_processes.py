@@ -167,6 +167,7 @@ def project(tmp_path: Path) -> Iterator[Project]:
         running.process.wait()
 
 
+@pytest.mark.alone
 def test_killed_children_come_back_and_nothing_is_lost_or_doubled(project: Project) -> None:
     running = project.start("run", "--stop-timeout", str(HANG_S))
     running.ready(2)
@@ -194,6 +195,7 @@ def test_killed_children_come_back_and_nothing_is_lost_or_doubled(project: Proje
     assert (status["outboxes"][0]["waiting"], status["consumers"][0]["lag"], status["consumers"][0]["dead"]) == (0, 0, 0)
 
 
+@pytest.mark.slow
 def test_a_worker_frozen_in_its_transaction_is_killed_and_its_work_goes_on(project: Project) -> None:
     running = project.start("run", watchdog=True)
     running.ready(2)
@@ -207,6 +209,7 @@ def test_a_worker_frozen_in_its_transaction_is_killed_and_its_work_goes_on(proje
     running.stop()
 
 
+@pytest.mark.slow
 def test_ready_lines_name_consumers_and_members(project: Project) -> None:
     relay = project.start("relay", "--json")
     work = project.start("work", "--processes", "2", "--consumers", "stock")
@@ -224,6 +227,7 @@ def test_ready_lines_name_consumers_and_members(project: Project) -> None:
     relay.stop()
 
 
+@pytest.mark.slow
 def test_a_wrong_configuration_ends_with_2_and_one_line(project: Project) -> None:
     relay = project.start("relay")
     relay.ready(1)
@@ -236,6 +240,7 @@ def test_a_wrong_configuration_ends_with_2_and_one_line(project: Project) -> Non
     adopted.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["wal", "message"])
 def test_a_log_that_sqlite_has_not_is_wrong_use(project: Project, source: str) -> None:
     relay = project.start("relay", "--source", source)
@@ -244,6 +249,7 @@ def test_a_log_that_sqlite_has_not_is_wrong_use(project: Project, source: str) -
     assert "Traceback" not in relay.log.read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["relay", "work", "run"])
 def test_a_database_without_our_tables_ends_with_2_and_says_what_makes_them(project: Project, command: str) -> None:
     bare = project.start(command, BOTHENDS_DATABASE_URL=f"sqlite:///{project.folder}/bare.db")

@@ -29,6 +29,8 @@ from tests.cli.conftest import SHOP
 from tests.cli.test_limits import wait
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 TOPIC = "orders.events"
 PLACE = ConsumerQueueId("inventory.stock", TOPIC)
 

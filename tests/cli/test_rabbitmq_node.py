@@ -28,7 +28,7 @@ from tests.cli.every_command import run_every_command
 from tests.waiting import HANG_S, until
 from tests.wired import relay_hooks
 
-pytestmark = pytest.mark.needs("amqp")
+pytestmark = [pytest.mark.needs("amqp"), pytest.mark.slow]
 
 GUIDE = Path(__file__).parents[2] / "docs" / "reference" / "rabbitmq.md"
 [DOCUMENTED] = re.findall(r"^NAMES='(.*)'$", GUIDE.read_text().replace("shop", "(orders|inventory)"), re.MULTILINE)

@@ -11,6 +11,8 @@ from bothends.telemetry import logs
 from bothends.testing import Harness
 from tests.cli.conftest import Cli
 
+pytestmark = pytest.mark.slow
+
 SECRET = "lovelace@example.org"
 SHOP = """
 import logging

@@ -10,6 +10,8 @@ from tests.cli.conftest import Cli
 from tests.cli.every_command import run_every_command
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.needs("redis")
 @pytest.mark.parametrize("keep", [False, True])

@@ -11,6 +11,8 @@ from bothends.stores import open_store
 from tests.programs.processes import running
 from tests.waiting import HANG_S, until, until_none_left
 
+pytestmark = pytest.mark.slow
+
 EVENTS, ACCOUNTS = 1_200, 7
 APP = """
 import os, signal

@@ -11,6 +11,8 @@ from bothends.stores.requests.request_rows import add_request, record_reply
 from bothends.stores.steps import run
 from tests.cli.conftest import Cli
 
+pytestmark = pytest.mark.slow
+
 SHOP = """
 from bothends import Service, command
 

@@ -14,6 +14,8 @@ from tests.admin.conftest import store as store
 from tests.admin.shelf import Shelf
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 HOOKS = """
 from dataclasses import dataclass
 from bothends import Limit, Retry, Service, Transient, event

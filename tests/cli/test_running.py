@@ -25,6 +25,8 @@ from tests.cli.conftest import Cli
 from tests.cli.test_processes import Running
 from tests.waiting import HANG_S, freeze, until
 
+pytestmark = pytest.mark.slow
+
 
 def begin(shelf: Shelf, *ids: str, age_s: float, call: StartMarkerCallInfo | None = None, worker: str | None = None) -> None:
     names, said = json.dumps([["orders", id] for id in ids]), call.encoded() if call else ""

@@ -58,6 +58,7 @@ def test_a_change_asks_is_audited_and_fails_the_second_time(bothends: Cli, shelf
     assert [verb for _, verb, *_ in shelf.audits()] == ["scheduled cancel", "scheduled run"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_one_due", [False, True])
 def test_an_id_that_was_added_again_is_cancelled_each_time(bothends: Cli, shelf: Shelf, is_one_due: bool) -> None:
     """``add`` forgets an id after ``given_id_keep_days``, and a delay can be longer."""
@@ -79,6 +80,7 @@ def test_a_purge_removes_a_cancelled_event_that_has_left_the_outbox(bothends: Cl
     assert shelf.sql("select id from {s}.delayed") == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", [(), ("e1", "--timer", "t"), ("nothing",), ("\udcff",)])
 def test_wrong_use(bothends: Cli, arguments: tuple[str, ...]) -> None:
     bothends("scheduled", "show", *arguments, status=2)

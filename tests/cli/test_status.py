@@ -16,6 +16,8 @@ from bothends.testing.conformance.members import publish
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
 
+pytestmark = pytest.mark.slow
+
 TWO = """
 from bothends import Service
 one = Service("one", database="sqlite:///one.db")

@@ -27,6 +27,8 @@ from tests.cli.orders import Bounced, Mail, Paid, Placed
 from tests.waiting import HANG_S, until
 from tests.web.shop import OPERATOR
 
+pytestmark = pytest.mark.slow
+
 on_sqlite = pytest.mark.parametrize("app", ["sqlite"], indirect=True)
 TOPICS = ("orders", "mails", "bounces", "card.charge", "shop.checkout.replies")
 

@@ -19,6 +19,7 @@ def drawn(columns: tuple[str, ...], row: list[str], width: int = 80) -> str:
     return console.file.getvalue()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("consumer", ["store.booking", "ncpsy.warehouse.restocking-of-the-shelves"])
 @pytest.mark.parametrize("width", [40, 80, 200])
 def test_names_fingerprints_and_numbers_are_whole(consumer: str, width: int) -> None:

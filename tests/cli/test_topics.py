@@ -10,6 +10,8 @@ from bothends.admin.console import _PING_S
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
 
+pytestmark = pytest.mark.slow
+
 TWO = """
 from dataclasses import dataclass
 from bothends import Service, event

@@ -96,6 +96,7 @@ def test_other_tables_that_earlier_releases_ignored_are_only_reported(bothends, 
     assert bothends.json("config")["unknown_variables"] == [f"[{table}] in bothends.toml"]
 
 
+@pytest.mark.slow
 def test_a_table_that_may_be_another_applications_is_reported(bothends, project, caplog):
     with (project / "bothends.toml").open("a") as file:
         file.write('[inventory]\nlease_s = 5\n[invetory]\ngroup_prefix = "staging-"\n')
@@ -130,6 +131,7 @@ def test_a_duration_means_the_same_everywhere(bothends, monkeypatch, text, secon
     assert settings().alert_dead_age_s == seconds
 
 
+@pytest.mark.slow
 def test_a_number_alone_keeps_the_unit_of_its_place(bothends, shelf, monkeypatch):
     shelf.letter(age_s=5 * 3600)
     found = [len(bothends.json("dead", "list", "--older-than", age)) for age in ("3600", "4h", "1e5", "2d")]
@@ -149,6 +151,7 @@ def test_a_duration_that_does_not_fit_its_setting_is_refused(project, monkeypatc
         settings()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "said"),
     [

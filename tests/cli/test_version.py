@@ -10,6 +10,8 @@ from bothends.brokers.embedded_formats import FORMAT
 from bothends.cli import run
 from bothends.stores.schema import migrations
 
+pytestmark = pytest.mark.slow
+
 _FORMATS = f"tables {len(migrations('sqlite'))}, embedded log {FORMAT}"
 _FROM_GIT = json.dumps({"url": "https://example.com/bothends", "vcs_info": {"vcs": "git", "commit_id": "0123456789ab" * 3}})
 

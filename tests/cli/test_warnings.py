@@ -22,6 +22,8 @@ from bothends.stores.troubles import HealthProblem
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
 
+pytestmark = pytest.mark.slow
+
 
 def _warned(bothends: Cli) -> list[tuple[str, str]]:
     found = bothends.json("health")

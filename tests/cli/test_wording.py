@@ -9,6 +9,8 @@ import pytest
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
 
+pytestmark = pytest.mark.slow
+
 
 def test_an_outbox_with_held_events_is_not_drained(bothends: Cli, shelf: Shelf) -> None:
     assert ", drained; 0 relays" in bothends("status")

@@ -15,6 +15,8 @@ from tests.releases.listed import RELEASES
 from tests.releases.stored.record import load
 from tests.releases.stored.sites import Site
 
+pytestmark = pytest.mark.slow
+
 
 def change(*statements):
     with closing(sqlite3.connect("shop.db")) as db:

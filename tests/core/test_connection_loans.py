@@ -46,6 +46,7 @@ class Pool:
         self.end(loan)
 
 
+@pytest.mark.slow
 def test_three_blocked_consumers_leave_a_connection_in_whatever_order_they_ask():
     for order in itertools.product("abc", repeat=8):
         pool = Pool(8)

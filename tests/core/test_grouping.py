@@ -1,5 +1,6 @@
 """Which messages one call of a batch handler gets."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -34,6 +35,7 @@ def test_nothing_is_nothing() -> None:
     assert grouped([]) == []
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from("ABc"), st.sampled_from("1234"))))
 def test_every_item_is_there_once_and_no_key_is_overtaken(drawn: list[tuple[str, str]]) -> None:
     items = list(enumerate(drawn))

@@ -128,6 +128,7 @@ def test_a_tombstone_has_a_hash_of_its_own() -> None:
     assert len(content_hash(None)) == len(content_hash(b"{}")) == 32
 
 
+@pytest.mark.slow
 @given(JSON_VALUES)
 def test_order_white_space_and_escapes_never_change_the_hash(value: Any) -> None:
     def shuffled(part: Any) -> Any:
@@ -141,6 +142,7 @@ def test_order_white_space_and_escapes_never_change_the_hash(value: Any) -> None
     assert canonical(canonical(spaced.encode())) == canonical(spaced.encode())
 
 
+@pytest.mark.slow
 @given(JSON_VALUES, JSON_VALUES)
 def test_other_values_have_other_hashes(one: Any, other: Any) -> None:
     texts = [json.dumps(v, sort_keys=True) for v in (one, other)]

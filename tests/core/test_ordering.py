@@ -121,6 +121,7 @@ def test_room_is_bounded() -> None:
     assert runs.room == 3
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(1, 5), min_size=1, max_size=60), st.randoms(use_true_random=False))
 def test_any_order_of_settling_ends_behind_the_last(steps: list[int], random: object) -> None:
     offsets = [sum(steps[: n + 1]) for n in range(len(steps))]

@@ -28,6 +28,7 @@ def expected(value: Any, hidden: bool = False) -> Any:
     return HIDDEN if hidden and value is not None else value
 
 
+@pytest.mark.slow
 @given(documents)
 def test_exactly_the_named_values_are_hidden_and_an_edit_keeps_them(document: Any) -> None:
     body = json.dumps([document, 1]).encode()

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -52,6 +53,7 @@ def test_a_page_full_of_late_rows_freezes_the_target_and_leaves_the_new_rows() -
     assert again == OutboxLaneGroupCursor(1, 51, "20:20:"), "the rows after the frozen target are not seen yet"
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(masks, st.integers(0, 2), st.sampled_from(["", "a"])), max_size=20))
 def test_merging_keeps_every_lane_at_its_place(parts: list[tuple[int, int, str]]) -> None:
     taken = 0

@@ -1,5 +1,6 @@
 """Partitions of a log over the members of a group: each is held once, none moves without need."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -34,6 +35,7 @@ def settle(partitions: int, claims: dict[int, str], names: list[str], salt: int)
     raise AssertionError("the members never agree")
 
 
+@pytest.mark.slow
 @given(st.integers(1, 30), st.integers(0, 10_000), st.lists(members, min_size=1, max_size=5))
 def test_everything_is_held_once_whoever_comes_and_goes(partitions: int, salt: int, rounds: list[list[str]]) -> None:
     claims: dict[int, str] = {}
@@ -46,6 +48,7 @@ def test_everything_is_held_once_whoever_comes_and_goes(partitions: int, salt: i
         assert not any(share(partitions, claims, names, name, salt).wanting for name in names)
 
 
+@pytest.mark.slow
 @given(st.integers(1, 30), members, st.integers(0, 100))
 def test_a_newcomer_moves_no_more_than_its_share(partitions: int, names: list[str], salt: int) -> None:
     claims: dict[int, str] = {}

@@ -65,6 +65,7 @@ def test_passwords_are_not_shown(capsys: pytest.CaptureFixture[str]) -> None:
     assert "hunter2" not in "".join(capsys.readouterr())
 
 
+@pytest.mark.slow
 def test_the_source_is_handed_on(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     asked: list[DemoOptions] = []
 

@@ -18,6 +18,8 @@ from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps, publicati
 from bothends.stores.steps import Sql, run
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 
 def test_names_of_runs_differ_and_fit_a_group_prefix() -> None:
     runs = {names.new_run() for _ in range(50)}

@@ -129,6 +129,7 @@ def test_what_is_no_charge_is_refused(ledger: Path, path: str, key: str, body: b
     assert read_charges(ledger) == []
 
 
+@pytest.mark.slow
 def test_the_gateway_is_a_process_that_ends_with_its_parent(ledger: Path) -> None:
     process = subprocess.Popen(
         [sys.executable, "-m", "bothends.demo.gateway", str(ledger)],

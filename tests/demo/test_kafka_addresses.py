@@ -98,6 +98,7 @@ def test_the_answer_to_a_fetch_passes_untouched_even_if_it_looks_like_metadata()
     assert both(rewriter, request(1, 17, 5), fetched) == fetched
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from([0, 1, 3]), st.binary(max_size=40)), max_size=8), st.data())
 def test_a_stream_is_rewritten_alike_in_pieces_of_any_size(asked: list[tuple[int, bytes]], data: st.DataObject) -> None:
     sent = b"".join(request(api, 8, n, b"\xff\xff" + rest) for n, (api, rest) in enumerate(asked))
@@ -122,6 +123,7 @@ def test_what_is_not_kafka_is_refused(data: bytes) -> None:
         KafkaAddressRewriter(moved).request(data)
 
 
+@pytest.mark.slow
 def test_kafkas_clients_stay_behind_the_proxy(kafka_url: str, topic_prefix: str) -> None:
     from confluent_kafka import Consumer, Producer
     from confluent_kafka.admin import AdminClient, NewTopic

@@ -44,12 +44,14 @@ def test_one_spelling_for_each_value(amount: str, text: str) -> None:
     assert money.plain(Decimal(amount)) == text
 
 
+@pytest.mark.slow
 @given(AMOUNTS)
 def test_the_spelling_loses_nothing(amount: Decimal) -> None:
     assert Decimal(money.plain(amount)) == amount
     assert money.plain(amount) == money.plain(amount * 1000 / 1000)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(-(10**6), 10**6), AMOUNTS), max_size=50))
 def test_sums_are_those_of_integers(parts: list[tuple[int, Decimal]]) -> None:
     thousandths = sum(quantity * int(price.scaleb(3)) for quantity, price in parts)

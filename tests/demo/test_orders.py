@@ -166,6 +166,7 @@ def test_blank_lines_are_nothing_and_lines_are_bounded(tmp_path: Path) -> None:
 ROW = st.tuples(st.integers(0, 5), st.sampled_from("aAbB"), st.integers(-99, 99), st.integers(-999, 99999))
 
 
+@pytest.mark.slow
 @given(st.lists(ROW, max_size=60))
 def test_grouping_loses_no_line(tmp_path_factory: pytest.TempPathFactory, rows: list[tuple[int, str, int, int]]) -> None:
     path = tmp_path_factory.mktemp("orders") / "a.csv"
@@ -180,6 +181,7 @@ def test_grouping_loses_no_line(tmp_path_factory: pytest.TempPathFactory, rows: 
     assert held == dict(expected)
 
 
+@pytest.mark.slow
 @pytest.mark.orders
 def test_nine_real_months_against_a_plain_sum(orders_files: list[Path]) -> None:
     """The plain sum is made here in another way: integers of a thousandth, straight from the lines."""
@@ -206,6 +208,7 @@ def test_nine_real_months_against_a_plain_sum(orders_files: list[Path]) -> None:
     assert {product: int(s.revenue * 1000) for product, s in sums.items()} == thousandths
 
 
+@pytest.mark.slow
 def test_seeded_orders_are_awkward_and_always_the_same() -> None:
     orders = make_orders(1, 3000)
     assert orders == make_orders(1, 3000) != make_orders(2, 3000)

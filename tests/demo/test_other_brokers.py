@@ -6,6 +6,8 @@ import pytest
 
 from tests.demo.test_runs import assert_good, demo
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(
     "broker",

@@ -11,6 +11,8 @@ from bothends.demo import lockholder
 from bothends.demo.fault_injector import DemoSqliteLockFault
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def files(tmp_path: Path) -> list[Path]:

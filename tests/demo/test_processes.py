@@ -71,6 +71,7 @@ TOLD = (
 )
 
 
+@pytest.mark.slow
 def test_what_is_tied_ends_where_the_demo_is_killed(tmp_path: Path) -> None:
     """Else relays and workers would go on for ever, and nobody would know of them."""
     log = tmp_path / "work-stock.log"
@@ -130,6 +131,7 @@ def test_a_killed_child_is_its_supervisors_business(fleet: DemoProcessGroup, tmp
     assert process.started == 1
 
 
+@pytest.mark.slow
 def test_who_dies_on_and_on_ends_the_run(fleet: DemoProcessGroup, tmp_path: Path) -> None:
     process = started(fleet, tmp_path, "raise SystemExit('no such database')")
 

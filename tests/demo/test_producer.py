@@ -18,6 +18,8 @@ from bothends.demo.shop import Connection, open_database
 from tests.demo.conftest import outbox
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 ORDERS = make_orders(3, 60)
 
 

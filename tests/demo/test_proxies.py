@@ -12,6 +12,8 @@ from bothends.demo.proxies import ProxyProcessController, TcpAddress
 from tests.ports import reserved_port
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 
 class Echo:
     """Sends back what it gets, in upper case; after ``end`` it closes. ``heard`` has what is answered."""

@@ -86,6 +86,7 @@ def written(path: Path, orders: list[Order]) -> Path:
     return path
 
 
+@pytest.mark.slow
 def test_kills_on_files(tmp_path: Path) -> None:
     export = tmp_path / "out" / "sums.csv"
     export.parent.mkdir()
@@ -96,6 +97,7 @@ def test_kills_on_files(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [export.parent]  # nothing else stays
 
 
+@pytest.mark.slow
 def test_lost_acknowledgements_on_files_with_orders_from_a_file(tmp_path: Path) -> None:
     orders = make_orders(12, 150)
     file = written(tmp_path / "orders.csv", orders)
@@ -106,12 +108,14 @@ def test_lost_acknowledgements_on_files_with_orders_from_a_file(tmp_path: Path) 
     assert result["kills"] == 0
 
 
+@pytest.mark.slow
 def test_outages_of_files(tmp_path: Path) -> None:
     result = demo("--events", "100", "--faults", "outage", folder=tmp_path)
     assert_good(result, 100)
     assert result["outages"] == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("servers", [False, pytest.param(True, marks=pytest.mark.needs("postgresql", "kafka"))])
 def test_what_the_broker_loses_is_named_and_sent_again(request: pytest.FixtureRequest, tmp_path: Path, servers: bool) -> None:
     export = tmp_path / "sums.csv"
@@ -133,6 +137,7 @@ def test_what_the_broker_loses_is_named_and_sent_again(request: pytest.FixtureRe
     assert 0 < 3 * overtaken <= loss["late"] < 3 * len(lost)  # of three consumers; the very last event cannot be late
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["wal", "message"])
 def test_the_log_is_read_while_relays_are_killed(tmp_path: Path, pg_database: str, source: str) -> None:
     result = demo("--events", "100", "--seed", "14", "--source", source, "--database", pg_database, folder=tmp_path)
@@ -144,6 +149,7 @@ def test_the_log_is_read_while_relays_are_killed(tmp_path: Path, pg_database: st
         assert db.execute("select pubname from pg_publication").fetchall() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["poll", "wal", "message"])
 def test_everything_on_servers(tmp_path: Path, pg_database: str, kafka_url: str, source: str) -> None:
     export = tmp_path / "sums.csv"
@@ -173,6 +179,7 @@ def test_everything_on_servers(tmp_path: Path, pg_database: str, kafka_url: str,
         assert db.execute("select nspname from pg_namespace where nspname like 'demo%'").fetchall() == []
 
 
+@pytest.mark.slow
 @pytest.mark.needs("pgbouncer")
 def test_everything_behind_a_pooler(tmp_path: Path, pg_database: str, pooled: Callable[..., str]) -> None:
     url = pooled(pg_database, size=30, opened=8)
@@ -183,6 +190,7 @@ def test_everything_behind_a_pooler(tmp_path: Path, pg_database: str, pooled: Ca
     assert result["outages"] == 2
 
 
+@pytest.mark.slow
 def test_what_is_kept_is_named_and_there(tmp_path: Path) -> None:
     environ = os.environ | {"TMPDIR": str(tmp_path)}
     done = subprocess.run(
@@ -200,6 +208,7 @@ def test_what_is_kept_is_named_and_there(tmp_path: Path) -> None:
     }
 
 
+@pytest.mark.slow
 def test_what_is_kept_on_a_server_keeps_no_slot_and_what_killed_runs_left_goes(
     tmp_path: Path, pg_database: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -234,6 +243,7 @@ class Crippled(_DemoRun):
         return placed, effects
 
 
+@pytest.mark.slow
 def test_what_never_settles_is_not_ok_and_says_what_waits(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -248,6 +258,7 @@ def test_what_never_settles_is_not_ok_and_says_what_waits(
     assert any("no progress for" in problem and "lag=" in problem for problem in result.problems)
 
 
+@pytest.mark.slow
 def test_a_worker_that_adds_twice_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
     """The audit looks at what the databases hold: here they are falsified before it does."""
 
@@ -267,10 +278,12 @@ def test_a_worker_that_adds_twice_is_found_out(monkeypatch: pytest.MonkeyPatch) 
     assert (result.ok, result.double_effects, result.wrong_sums, result.lost) == (False, 1, 1, 0)
 
 
+@pytest.mark.slow
 def test_prices_of_three_decimals_are_in_the_made_orders() -> None:
     assert any((line.price * 100) % 1 for order in make_orders(11, 150) for line in order.lines if line.price > Decimal(0))
 
 
+@pytest.mark.alone
 def test_a_small_run_on_postgresql_and_kafka(tmp_path: Path, pg_database: str, kafka_url: str) -> None:
     export = tmp_path / "sums.csv"
     result = demo(

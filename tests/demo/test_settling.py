@@ -21,6 +21,8 @@ from bothends.engine.relay.settings import RelaySettings
 from tests.waiting import HANG_S, until
 from tests.wired import relay_hooks
 
+pytestmark = pytest.mark.slow
+
 ORDERS = make_orders(5, 40)
 
 

@@ -12,6 +12,8 @@ from bothends.demo.events import OrderCancelled, OrderCreated, OrderLine, Paymen
 from bothends.testing import context
 from tests.demo.conftest import table
 
+pytestmark = pytest.mark.slow
+
 
 def order(invoice: str, *lines: tuple[str, int, str]) -> OrderCreated | OrderCancelled:
     return app.order_event(invoice, "7.0", "UK", [OrderLine(p, q, Decimal(price)) for p, q, price in lines])

@@ -21,6 +21,8 @@ from bothends.errors import BothendsError
 from bothends.message import RecordPosition
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 IDLE = "import signal; signal.pause()"
 GROUP, TOPIC = "inventory.stock", "orders"
 

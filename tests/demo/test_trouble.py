@@ -17,6 +17,8 @@ import pytest
 from bothends import cli
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 
 @contextmanager
 def demo(folder: Path, port: int) -> Iterator[Any]:

@@ -1,6 +1,10 @@
 """``call_command`` serves commands with and without the option ``--app``."""
 
+import pytest
+
 from tests.django.project import Project
+
+pytestmark = pytest.mark.slow
 
 CALLS = """
 from django.core.management import call_command

@@ -12,7 +12,7 @@ from tests.django.test_leftovers import SETTINGS as TENANT_SETTINGS
 from tests.django.test_leftovers import TENANTS
 from tests.waiting import until, until_none_left
 
-pytestmark = pytest.mark.needs("postgresql")
+pytestmark = [pytest.mark.needs("postgresql"), pytest.mark.slow]
 
 LIMIT, QUEUES, TASKS_EACH = 20, ["default", "mail", "reports"], 60
 LIMITED = """

@@ -12,6 +12,8 @@ from tests.ports import reserved_port
 from tests.waiting import HANG_S
 from tests.web.test_browser import chromium, press
 
+pytestmark = pytest.mark.slow
+
 URLS = """
 from django.contrib.auth.views import LoginView
 from django.urls import include, path

@@ -1,6 +1,10 @@
 """The result of a task whose call is erased."""
 
+import pytest
+
 from tests.django.test_task_results import enqueued, prepare, value
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_call_that_is_given_up_has_failed_and_lost_its_arguments(project):

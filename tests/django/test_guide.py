@@ -11,6 +11,8 @@ from tests.docs.pages import ROOT, blocks
 from tests.docs.running import Reader
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 PAGE = blocks(ROOT / "docs/how-to/django.md")
 TESTS_PAGE = blocks(ROOT / "docs/how-to/django-tests.md")
 EXAMPLE = ROOT / "examples/django_shop"

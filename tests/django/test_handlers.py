@@ -2,6 +2,8 @@
 
 from contextlib import closing
 
+import pytest
+
 from tests.django.project import Project
 
 HANDLERS = """
@@ -181,6 +183,7 @@ def test_a_handler_runs_as_a_view_does_and_commits_with_its_inbox_row(project):
     assert worker.returncode == 0
 
 
+@pytest.mark.slow
 def test_without_the_app_a_write_through_django_is_warned_of(tmp_path):
     with closing(Project(tmp_path)) as project:
         project.settings("INSTALLED_APPS = ['shop']")
@@ -216,6 +219,7 @@ def test_without_the_app_a_write_through_django_is_warned_of(tmp_path):
     assert "own.py:16: RuntimeWarning: a handler writes through Django's own connection" in said
 
 
+@pytest.mark.slow
 def test_a_failed_run_repeats_its_neighbour_only_if_it_has_used_the_transaction(on_sqlite):
     on_sqlite.write(
         "shop/tests.py",

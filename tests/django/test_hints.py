@@ -17,6 +17,8 @@ from tests.django.logins import LOGIN, MIGRATE
 from tests.django.project import Project
 from tests.django.test_dashboard import HANDLERS, URLS
 
+pytestmark = pytest.mark.slow
+
 BARE = re.compile(r"(?<!manage\.py )bothends (dead|relay|work|schema|status)|schema apply|--app")
 SIGN_IN = """
 from django.contrib.auth.models import User

@@ -1,8 +1,12 @@
 """``Idempotency-Key`` for Django's views. Each script makes many checks, since starting Django takes most of the time."""
 
+import pytest
+
 from tests.django.logins import LOGIN, MIGRATE
 from tests.django.project import Project
 from tests.waiting import HANG_S
+
+pytestmark = pytest.mark.slow
 
 URLS = """
 import io, threading

@@ -7,8 +7,12 @@ import time
 from collections import Counter, defaultdict
 from contextlib import closing
 
+import pytest
+
 from tests.django.task_projects import BACKEND, write_tasks
 from tests.waiting import HANG_S, until
+
+pytestmark = pytest.mark.slow
 
 EVENTS, TASKS, KEYS = 5_000, 5_000, 100
 CHILDREN = range(0, EVENTS, 10)
@@ -159,6 +163,7 @@ class Killer(threading.Thread):
         self.join(HANG_S)
 
 
+@pytest.mark.alone
 def test_each_effect_happens_once_and_in_order(project):
     project.settings(SETTINGS)
     for name, code in (("models", MODELS), ("events", EVENT), ("handlers", HANDLER), ("management/commands/forks", FORKS)):

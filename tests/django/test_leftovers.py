@@ -7,7 +7,7 @@ import pytest
 from tests.django.project import MODELS, Project
 from tests.django.task_projects import BACKEND, write_tasks
 
-pytestmark = pytest.mark.needs("postgresql")
+pytestmark = [pytest.mark.needs("postgresql"), pytest.mark.slow]
 
 SETTINGS = f"""
 from bothends import Retry

@@ -7,7 +7,7 @@ import pytest
 
 from tests.django.task_projects import backend_with, dead, effects, write_tasks
 
-pytestmark = pytest.mark.needs("postgresql")
+pytestmark = [pytest.mark.needs("postgresql"), pytest.mark.slow]
 
 PROCESSES = 10
 TASKS = """

@@ -2,6 +2,10 @@
 
 import json
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 HANDLERS = """
 import os, signal
 from bothends import Permanent, Retry

@@ -10,6 +10,8 @@ from tests.django.project import Project
 from tests.django.task_projects import backend_with, dead, effects, write_tasks
 from tests.django.test_connections import limited_url  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 OPTIONS = """{
     "retry": Retry(attempts=1),
     "tasks": {f"shop.tasks.{name}": {"atomic": False}

@@ -8,7 +8,7 @@ from tests.django.project import Project, database_of
 from tests.django.task_projects import backend_with, effects, write_tasks
 from tests.suite.pgbouncer import SESSION_STATE, on_each_session
 
-pytestmark = pytest.mark.needs("postgresql", "pgbouncer")
+pytestmark = [pytest.mark.needs("postgresql", "pgbouncer"), pytest.mark.slow]
 
 SESSIONS, ORDERS = 8, 12
 HANDLERS = """

@@ -78,6 +78,7 @@ def test_events_commit_with_the_callers_transaction(project):
     assert [key for (key,) in project.sql(f"select key from {project.table('outbox')} order by seq")] == KEYS
 
 
+@pytest.mark.slow
 def test_producers_need_only_psycopg2(pg_database, tmp_path):
     project = Project(tmp_path, pg_database)
     project.settings(f"{OTHER}\n{WITHOUT_PSYCOPG}")
@@ -91,6 +92,7 @@ def test_the_newest_tables_have_a_migration_of_django():
     assert max(versions) == newest()
 
 
+@pytest.mark.slow
 def test_wrong_settings_name_the_next_act(tmp_path):
     project = Project(tmp_path)
     project.settings("""
@@ -119,6 +121,7 @@ def test_wrong_settings_name_the_next_act(tmp_path):
     """)
 
 
+@pytest.mark.slow
 def test_the_findings_of_doctor_are_system_checks(tmp_path):
     said = Project(tmp_path).manage("check", "--deploy", "--database", "default", "--tag", "bothends", status=1)
     assert re.search(r"database sqlite:///\S+: \(bothends\.[a-z-]+\)", said), said
@@ -141,6 +144,7 @@ def test_the_url_says_what_djangos_settings_say(given):
     assert conninfo_to_dict(dsn(url_of(SimpleNamespace(vendor="postgresql", settings_dict=settings)))) == expected
 
 
+@pytest.mark.slow
 def test_a_connection_of_psycopg2_is_a_transaction_without_django(pg_database):
     shop = Service("shop")
     schema.apply(open_store(pg_database))

@@ -1,6 +1,10 @@
 """The handlers of a replayable consumer cannot leave work to Django's tasks or to ``on_commit``."""
 
+import pytest
+
 from tests.django.task_projects import backend_with, write_tasks
+
+pytestmark = pytest.mark.slow
 
 HANDLERS = """
 from django.db import transaction

@@ -2,6 +2,10 @@
 
 import json
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 HANDLERS = """
 from dataclasses import dataclass
 from datetime import timedelta

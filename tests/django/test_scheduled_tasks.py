@@ -2,8 +2,12 @@
 
 import json
 
+import pytest
+
 from tests.django.task_projects import effects
 from tests.django.test_task_results import enqueued, prepare, settled, shown, value
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_call_that_an_operator_cancels_or_hastens_has_its_result(project):

@@ -11,6 +11,8 @@ from tests.django.task_projects import BACKEND, dead, write_tasks
 from tests.releases.listed import BY_VERSION
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = f"""
 import datetime, json, os
 given = json.loads(os.environ.get("OPTIONS", "{{}}"))

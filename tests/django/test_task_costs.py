@@ -4,6 +4,8 @@ import pytest
 
 from tests.django.task_projects import backend_with, effects, write_tasks
 
+pytestmark = pytest.mark.slow
+
 TASKS = """
 @task
 def note(name):

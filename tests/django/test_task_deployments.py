@@ -5,6 +5,8 @@ import pytest
 from tests.django.task_projects import backend_with, effects, write_tasks
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 TASKS = """
 import os, time
 from pathlib import Path

@@ -1,6 +1,10 @@
 """What Django's own tests of a backend expect of a run in the test's process."""
 
+import pytest
+
 from tests.django.task_projects import backend_with, write_tasks
+
+pytestmark = pytest.mark.slow
 
 TASKS = """
 @task

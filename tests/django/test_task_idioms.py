@@ -2,8 +2,12 @@
 
 from contextlib import closing
 
+import pytest
+
 from tests.django.project import Project
 from tests.django.task_projects import BACKEND, dead, effects, write_tasks
+
+pytestmark = pytest.mark.slow
 
 TASKS = """
 from typing import TYPE_CHECKING

@@ -2,8 +2,12 @@
 
 from contextlib import closing
 
+import pytest
+
 from tests.django.project import Project
 from tests.django.task_projects import BACKEND, write_tasks
+
+pytestmark = pytest.mark.slow
 
 SETTINGS = f"""
 from bothends import Limit

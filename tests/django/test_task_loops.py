@@ -1,6 +1,10 @@
 """Tests that ``async def`` tasks do not harm each other, although those of a queue share an event loop."""
 
+import pytest
+
 from tests.django.task_projects import backend_with, dead, effects, write_tasks
+
+pytestmark = pytest.mark.slow
 
 TASKS = """
 import asyncio, contextvars, threading

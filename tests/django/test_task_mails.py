@@ -14,6 +14,8 @@ from tests.django.project import Project
 from tests.django.task_projects import BACKEND, write_tasks
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = f"""
 import django
 from bothends import Retry

@@ -3,10 +3,14 @@
 import json
 from contextlib import closing
 
+import pytest
+
 from tests.django.project import Project
 from tests.django.task_projects import BACKEND, write_tasks
 from tests.ports import reserved_port
 from tests.telemetry.metrics.scraping import curl, samples
+
+pytestmark = pytest.mark.slow
 
 TASKS = """
 from pathlib import Path

@@ -6,6 +6,8 @@ import pytest
 
 from tests.django.task_projects import backend_with, dead, effects, write_tasks
 
+pytestmark = pytest.mark.slow
+
 TASKS = """
 import asyncio, sys, time
 from contextlib import closing

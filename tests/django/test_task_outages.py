@@ -1,6 +1,10 @@
 """Each task has a circuit of its own, and its outage is no failure."""
 
+import pytest
+
 from tests.django.task_projects import backend_with, write_tasks
+
+pytestmark = pytest.mark.slow
 
 TASKS = """
 DOWN = [True]

@@ -87,6 +87,7 @@ def settled(project, count):
     project.until(lambda: project.sql(f"select count(*) from {project.table('inbox')} where state <> 'k'") == [(count,)])
 
 
+@pytest.mark.slow
 def test_a_result_follows_its_call_through_retries_death_and_an_operators_commands(project):
     prepare(project, "'retry': Retry(attempts=3, first_s=0)")
     ids = enqueued(project, "note.enqueue('a'), flaky.enqueue(3), flaky.enqueue(9), odd.enqueue()")
@@ -108,6 +109,7 @@ def test_a_result_follows_its_call_through_retries_death_and_an_operators_comman
     assert shown(project, ids[2:]) == [["SUCCESSFUL", 4, ["KeyError"] * 3, 1, 4], ["FAILED", 2, ["TypeError"] * 2, None, 4]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("project", ["sqlite"], indirect=True)
 def test_the_limit_of_a_result_counts_characters_and_not_their_escapes(project):
     prepare(project)
@@ -141,6 +143,7 @@ def test_what_enqueue_returns_is_what_is_read_and_nothing_else_is_found(project)
     assert found == [True] + ["TaskResultDoesNotExist"] * 7
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("atomic", [True, False])
 def test_a_call_is_running_only_while_its_worker_lives(project, atomic):
     prepare(project, f"'atomic': {atomic}")
@@ -160,6 +163,7 @@ def test_a_call_is_running_only_while_its_worker_lives(project, atomic):
     assert shown(project, ids) == [["SUCCESSFUL", 1, [], None, 4]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("atomic", [True, False])
 def test_a_cancelled_call_does_not_run_also_if_it_waits_for_a_retry(project, atomic):
     prepare(project, f"'atomic': {atomic}, 'retry': Retry(first_s=300)")
@@ -185,6 +189,7 @@ def test_a_cancelled_call_does_not_run_also_if_it_waits_for_a_retry(project, ato
     assert (effects(project), dead(project)) == (["kept"], [])
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 def test_a_call_does_not_run_if_its_cancel_commits_after_a_worker_has_taken_it(on_postgresql):
     """The worker's first check takes no lock, and misses the open cancel. Only the one right before the run waits for it."""
@@ -213,6 +218,7 @@ def test_a_call_does_not_run_if_its_cancel_commits_after_a_worker_has_taken_it(o
     assert shown(project, ids) == [["FAILED", 0, ["CancelledError"], None, 2]]
 
 
+@pytest.mark.slow
 def test_equal_calls_are_one_while_it_waits_and_would_be_in_time(project):
     prepare(project, "'tasks': {'shop.tasks.index': {'unique': True}}")
     ids = value(
@@ -239,6 +245,7 @@ def test_equal_calls_are_one_while_it_waits_and_would_be_in_time(project):
     assert effects(project) == ["a saw 0", "a saw 0", "b saw 0"]
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 def test_a_call_that_was_joined_waits_for_the_transaction_that_joined_it(on_postgresql):
     project = on_postgresql
@@ -266,6 +273,7 @@ def test_a_call_that_was_joined_waits_for_the_transaction_that_joined_it(on_post
     assert effects(project) == ["a saw 1", "changed"]
 
 
+@pytest.mark.slow
 def test_a_purge_keeps_results_for_their_time_and_calls_as_long_as_they_may_run(project):
     prepare(project, "'retry': Retry(attempts=1)")
     later = "note.using(run_after=timezone.now() + timedelta(days=300)).enqueue('later')"
@@ -297,6 +305,7 @@ def test_a_purge_keeps_results_for_their_time_and_calls_as_long_as_they_may_run(
     assert purged_after(20) == [None, None, "open", None, None]
 
 
+@pytest.mark.slow
 def test_a_discarded_call_runs_after_a_redrive_although_a_purge_has_ended_it(project):
     prepare(project, "'retry': Retry(attempts=1)")
     ids = enqueued(project, "flaky.enqueue(2), flaky.enqueue(3)")
@@ -318,6 +327,7 @@ def test_a_discarded_call_runs_after_a_redrive_although_a_purge_has_ended_it(pro
     ]
 
 
+@pytest.mark.slow
 def test_a_handler_with_effects_enqueues_also_before_it_has_a_transaction(project):
     prepare(project, "'unique': True")
     project.write(
@@ -346,6 +356,7 @@ def test_a_handler_with_effects_enqueues_also_before_it_has_a_transaction(projec
     assert sorted(one[3]["name"] for one in shown(project, ids)) == ["begun after", "begun before", "plain before"]
 
 
+@pytest.mark.slow
 def test_a_task_that_the_function_of_once_enqueues_survives_a_retry(project):
     prepare(project, "'unique': True")
     project.write(
@@ -378,6 +389,7 @@ def test_a_task_that_the_function_of_once_enqueues_survives_a_retry(project):
     project.until(lambda: inside <= set(effects(project)))
 
 
+@pytest.mark.slow
 def test_a_failure_does_not_end_before_it_began_if_the_databases_clock_is_behind(on_sqlite):
     prepare(on_sqlite)
     ids = enqueued(on_sqlite, "odd.enqueue()")
@@ -387,6 +399,7 @@ def test_a_failure_does_not_end_before_it_began_if_the_databases_clock_is_behind
     assert shown(on_sqlite, ids) == [["FAILED", 1, ["TypeError"], None, 4]]
 
 
+@pytest.mark.slow
 def test_no_run_begins_before_its_call_if_the_callers_clock_is_ahead(on_sqlite):
     prepare(on_sqlite)
     ids = enqueued(on_sqlite, "note.enqueue('a')")
@@ -396,6 +409,7 @@ def test_no_run_begins_before_its_call_if_the_callers_clock_is_ahead(on_sqlite):
     assert shown(on_sqlite, ids) == [["SUCCESSFUL", 1, [], {"name": "a", "pair": [1, 2]}, 4]]
 
 
+@pytest.mark.slow
 def test_local_times_are_put_in_order_by_their_instants_when_summer_time_ends(on_sqlite):
     prepare(on_sqlite)
     on_sqlite.settings("TIME_ZONE = 'Europe/Berlin'")
@@ -409,6 +423,7 @@ def test_local_times_are_put_in_order_by_their_instants_when_summer_time_ends(on
     assert value(on_sqlite, f"str(backend.get_result({ids[0]!r}).finished_at)") == "2025-10-26 02:10:00"
 
 
+@pytest.mark.slow
 def test_django_imports_the_class_of_an_error_that_is_stored_under_the_path_of_a_moved_module(project):
     prepare(project)
     before = """

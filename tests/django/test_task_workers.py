@@ -107,6 +107,7 @@ def errors(project):
     return [error for (error,) in project.sql("select error from bothends_dead_letters order by id")]
 
 
+@pytest.mark.slow
 def test_what_a_receiver_records_of_a_failure_is_kept(worked):
     assert [name for name in effects(worked) if "failed" in name or name == "never"] == [
         "greet failed with ValueError",
@@ -114,6 +115,7 @@ def test_what_a_receiver_records_of_a_failure_is_kept(worked):
     ]
 
 
+@pytest.mark.slow
 def test_the_tasks_that_a_worker_knows_do_not_depend_on_those_it_has_run(worked):
     assert {"first", "viewed"} <= set(effects(worked))
 
@@ -123,21 +125,25 @@ def test_a_task_runs_whoever_has_imported_its_module_and_a_message_imports_none(
     assert [error.split("'")[1] for error in errors(worked) if "cannot find the task" in error] == ["shop.unused.unused"]
 
 
+@pytest.mark.slow
 def test_the_dead_letter_of_a_task_whose_module_is_not_loaded_names_cause_and_remedy(worked):
     [error] = [error for error in errors(worked) if "cannot find the task" in error]
     assert "an import inside a function" in error
     assert "at the top of its app's tasks.py" in error
 
 
+@pytest.mark.slow
 def test_the_application_loads_without_the_tasks_of_other_libraries(worked):
     assert json.loads(worked.manage("bothends", "dead", "show", "1", "--json"))["consumer"] == "shop.tasks.default"
 
 
+@pytest.mark.slow
 def test_an_app_whose_tasks_cannot_be_imported_fails_only_its_own(worked):
     assert "No module named 'celery_is_missing'" in errors(worked)[-1]
     assert '"event":"tasks_not_imported"' in worked.log()
 
 
+@pytest.mark.slow
 def test_dead_letters_are_logged(worked):
     assert '"event":"message_dead"' in worked.log()
     own = (worked.folder / "shop.log").read_text()
@@ -145,12 +151,14 @@ def test_dead_letters_are_logged(worked):
     assert "ada@" not in own
 
 
+@pytest.mark.slow
 def test_on_dead_is_called_for_the_tasks_that_have_it(worked):
     assert [name for name in effects(worked) if " is " in name] == ["greet(Ada) is FAILED by ValueError"]
     histories = [json.loads(history) for (history,) in worked.sql("select history from bothends_dead_letters order by id")]
     assert [history[-1].get("on_dead") for history in histories[:2]] == [{"state": "done"}, None]
 
 
+@pytest.mark.slow
 def test_a_worker_runs_the_tasks_of_the_release_that_it_started_with(on_sqlite):
     on_sqlite.settings(backend_with("{}") + "\nimport logging; logging.basicConfig(filename='shop.log')")
     release = "@task\ndef note(): Effect.objects.create(name={!r})"
@@ -168,6 +176,7 @@ def test_a_worker_runs_the_tasks_of_the_release_that_it_started_with(on_sqlite):
     assert "ready" in (on_sqlite.folder / "shop.log").read_text()
 
 
+@pytest.mark.slow
 def test_a_worker_does_not_start_with_an_on_dead_that_cannot_be_called(on_sqlite):
     on_sqlite.settings(backend_with("{'on_dead': 'shop.tasks.give_up'}"))
     write_tasks(on_sqlite, "def give_up(self, exc, task_id): ...")
@@ -177,6 +186,7 @@ def test_a_worker_does_not_start_with_an_on_dead_that_cannot_be_called(on_sqlite
     assert "(task_result)" in on_sqlite.log()
 
 
+@pytest.mark.slow
 def test_an_argument_is_redacted_by_the_name_of_its_parameter(worked):
     assert errors(worked)[0] == "ValueError: Ada has no mailbox [redacted]"
     assert "ada@" not in worked.log()
@@ -184,6 +194,7 @@ def test_an_argument_is_redacted_by_the_name_of_its_parameter(worked):
     assert json.loads(body)["args"] == ["Ada", "[redacted]", "more"]
 
 
+@pytest.mark.slow
 def test_the_failure_of_a_task_that_has_run_too_long_is_signalled(tmp_path):
     with closing(Project(tmp_path)) as project:
         project.settings(f"""

@@ -3,8 +3,12 @@
 import json
 from pathlib import Path
 
+import pytest
+
 from tests.django.task_projects import BACKEND, INTERFACE, dead, effects, write_tasks
 from tests.docs.pages import blocks
+
+pytestmark = pytest.mark.slow
 
 PAGE = Path(__file__).parents[2] / "docs/how-to/django-tasks.md"
 REFERENCE = Path(__file__).parents[2] / "docs/reference/tasks.md"

@@ -2,8 +2,12 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.django.project import MANAGE, MODELS
 from tests.docs.pages import ROOT, blocks
+
+pytestmark = pytest.mark.slow
 
 MORE_MODELS = """
 class Stock(models.Model):

@@ -7,6 +7,8 @@ import pytest
 from tests.django.task_projects import BACKEND, write_tasks
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 TASKS = """
 @task
 def note(name):

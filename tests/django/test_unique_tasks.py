@@ -4,6 +4,8 @@ import pytest
 
 from tests.django.task_projects import backend_with, write_tasks
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.needs("postgresql")
 def test_no_transaction_waits_for_another_and_several_join_one_call(on_postgresql):

@@ -1,6 +1,10 @@
 """A Django project's workers refuse an event version that has no upcaster."""
 
+import pytest
+
 from tests.django.project import EVENTS
+
+pytestmark = pytest.mark.slow
 
 HANDLERS = """
 from bothends.django import service

@@ -4,6 +4,8 @@ import pytest
 
 from tests.django.task_projects import backend_with, dead, effects, write_tasks
 
+pytestmark = pytest.mark.slow
+
 TASKS = """
 from bothends import NotSent, Unavailable
 

@@ -2,7 +2,11 @@
 
 from tempfile import TemporaryDirectory
 
+import pytest
+
 from tests.django.task_projects import write_tasks
+
+pytestmark = pytest.mark.slow
 
 PROGRAM = """
 import os

@@ -7,6 +7,8 @@ import pytest
 
 from tests.django.project import MODELS, Project
 
+pytestmark = pytest.mark.slow
+
 HANDLERS = """
 import sys
 from django.core.management import call_command

@@ -5,6 +5,8 @@ import pytest
 from tests.django.project import Project
 from tests.django.task_projects import BACKEND, write_tasks
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = f"""
 INSTALLED_APPS += ["django.contrib.staticfiles"]
 STATIC_URL, STATIC_ROOT = "/static/", "static"

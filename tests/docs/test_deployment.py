@@ -23,6 +23,7 @@ CHECKS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("file", CHECKS)
 def test_a_file_to_deploy_with_is_as_it_should_be(file: str, tmp_path: Path) -> None:
     text = FILES[file].replace("/srv/shop/.venv/bin", str(BIN))  # systemd asks whether the program exists

@@ -10,6 +10,8 @@ from bothends.stores import open_store
 from bothends.stores.schema import apply
 from tests.acceptance.imports import write_importer
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def imported(tmp_path):

@@ -100,6 +100,7 @@ def test_the_page_is_true_on_servers(
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["postgresql-broker.md", "rabbitmq.md", "redis.md"])
 @pytest.mark.durable
 def test_the_reference_is_true_after_its_guide(
@@ -145,6 +146,7 @@ def follow_on_servers(
         broker.close()
 
 
+@pytest.mark.slow
 def test_the_example_of_the_readme_can_be_run_again(tmp_path: Path) -> None:
     """A newcomer does, and each run places an order of its own."""
     page = ROOT / "README.md"

@@ -44,6 +44,7 @@ def process(tmp_path):
     return {"cwd": tmp_path, "env": variables}
 
 
+@pytest.mark.slow
 def test_the_page_lists_the_patches_in_an_application(process, tmp_path):
     subprocess.run([sys.executable, "-m", "tests.docs.patches.uses"], **process, check=True, timeout=HANG_S)
     found = json.loads((tmp_path / "uses.json").read_text())

@@ -70,6 +70,7 @@ def test_the_page_has_only_listed_names() -> None:
     assert {f"{module}.{name}" for _, module, name, _ in DIRECTIVES} - listed == set(), "add it to public.txt"
 
 
+@pytest.mark.slow
 def test_a_member_is_shown_only_if_it_is_listed(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "check_reply" not in with_tables(PAGE)
     monkeypatch.setitem(PUBLIC, "bothends.Outbox", [*PUBLIC["bothends.Outbox"], "check_reply"])
@@ -80,6 +81,7 @@ def test_a_member_is_shown_only_if_it_is_listed(monkeypatch: pytest.MonkeyPatch)
     assert "| `ids.new` |" in page
 
 
+@pytest.mark.slow
 def test_every_name_has_its_summary_for_readers_outside_the_site() -> None:
     assert with_tables(PAGE) == PAGE, "python -m tests.docs.python_reference"
     summarised = set(re.findall(r"^\| `([\w.]+)` \| \S", PAGE, re.MULTILINE))

@@ -21,6 +21,8 @@ from tests.docs.containers import Container, Database, build, commands, owned_da
 from tests.docs.pages import ROOT, Block, blocks
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 COMPOSE = blocks(ROOT / "docs/how-to/docker-compose.md")
 KUBERNETES = blocks(ROOT / "docs/how-to/kubernetes.md")
 STOP_S = whole_stop_s(Settings().stop_timeout_s)

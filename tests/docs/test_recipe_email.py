@@ -13,6 +13,8 @@ from tests.docs.pages import ROOT
 from tests.docs.recipe_servers import Deployment, SmtpServer, add, edit, elapsed_s, importing, make_certificate
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 ANN, BOB = "ann@example.org", "bob@example.org"
 CROWD = [f"{number}@example.org" for number in range(8)]
 """More addresses than are needed to open a circuit breaker."""

@@ -19,6 +19,8 @@ from tests.docs.pages import ROOT
 from tests.docs.recipe_servers import Deployment, HttpRequest, LoopbackServer, add, edit, elapsed_s, importing
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 CROWD = [f"card-{number}" for number in range(8)]
 """More orders than are needed to open a circuit breaker."""
 TABLE = "create table charges (order_id text primary key, charge_id text)"

@@ -23,7 +23,7 @@ from tests.docs.pages import ROOT, blocks
 from tests.ports import reserved_port
 from tests.waiting import until
 
-pytestmark = pytest.mark.needs("pgbouncer")
+pytestmark = [pytest.mark.needs("pgbouncer"), pytest.mark.slow]
 
 PAGE = ROOT / "docs/how-to/pooler.md"
 TEXT = PAGE.read_text("utf-8")

@@ -34,6 +34,8 @@ from tests.docs.recipe_servers import (
 from tests.ports import reserved_port
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 BODY = '{"type": "order.shipped", "city": "Zürich"}'
 
 

@@ -90,6 +90,7 @@ def test_a_command_in_the_middle_that_fails(tmp_path: Path) -> None:
         follow(tmp_path, "'''sh\nfalse\ntrue\n'''\n")
 
 
+@pytest.mark.slow
 def test_tests_on_a_page_are_run(tmp_path: Path) -> None:
     with pytest.raises(PageError, match=r"(?s)its tests fail.*1 failed"):
         follow(tmp_path, "'''python\ndef test_it():\n    assert 1 == 2\n'''\n")
@@ -136,6 +137,7 @@ def test_what_does_not_end_is_stopped_with_its_section(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.slow
 def test_what_should_not_end_and_does(tmp_path: Path) -> None:
     with pytest.raises(PageError, match=r"(?s)was not ready.*no application was specified"):
         follow(tmp_path, "'''sh\nbothends run\n'''\n")

@@ -10,6 +10,8 @@ from tests.docs.pages import ROOT
 from tests.docs.python_reference import PUBLIC
 from tests.web.test_browser import DESKTOP, PHONE, chromium
 
+pytestmark = pytest.mark.slow
+
 LOADED = re.compile(r'<(?:script|img|iframe|source|link)\s[^>]*(?:src|href)="([^"]+)"')
 HIDDEN_PIXELS = "[...document.querySelectorAll('.table-wrapper')].map(table => table.scrollWidth - table.clientWidth)"
 

@@ -10,6 +10,8 @@ from tests.endpoints.shop import Shop
 from tests.endpoints.test_grpc import reserve
 from tests.endpoints.test_http import kind, post
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def _connect_instead_of_begin(shop: Shop) -> None:

@@ -23,6 +23,7 @@ VERSION = tuple(map(int, fastapi.__version__.split(".")[:2]))
 ENDS_ALL_EARLY = VERSION < (0, 118)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("of_the_router", [False, True])
 async def test_what_a_dependency_writes_after_its_yield_commits_with_the_answer(shop: Shop, of_the_router: bool) -> None:
     steps: list[Any] = []
@@ -139,6 +140,7 @@ async def test_a_large_body_is_read_only_up_to_the_limit(shop: Shop) -> None:
     assert (await post(app, path="/upload", content=chunks(), headers={"content-type": "text/plain"})).json() == 100_000
 
 
+@pytest.mark.slow
 async def test_a_deeply_nested_body_is_compared_too(shop: Shop) -> None:
     app, body = shop.app(), b"[" * 5_000 + b"]" * 5_000
     assert [kind(await post(app, content=body)) for _ in range(2)] == [201, "replay"]

@@ -45,6 +45,7 @@ async def retried(port: int, key: str = "r1") -> Got:
     return got
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["deadline", "cancel"])
 async def test_an_answer_that_came_too_late_for_its_caller_is_stored(shop: Shop, how: str) -> None:
     trailers, arrived, gone = {"shelf": "7", "seal-bin": b"\xff\0"}, threading.Event(), threading.Event()
@@ -77,6 +78,7 @@ async def test_an_answer_that_came_too_late_for_its_caller_is_stored(shop: Shop,
     assert (answers, shop.runs) == ([(StatusCode.OK, reservation, trailers | REPLAYED)] * 2, 1)
 
 
+@pytest.mark.slow
 async def test_killed_at_every_boundary(shop: Shop, serve: Any) -> None:
     async with shop.grpc() as port:
         orders, seen = [(await reserve(port)).text], set()
@@ -93,6 +95,7 @@ async def test_killed_at_every_boundary(shop: Shop, serve: Any) -> None:
     assert seen == {("UNAVAILABLE", 0, False), ("UNAVAILABLE", 1, True), ("OK", 1, True)}
 
 
+@pytest.mark.slow
 async def test_a_key_belongs_to_its_caller_its_method_and_its_request(shop: Shop) -> None:
     async with shop.grpc() as port:
         calls = [{}, {"user": "ben"}, {"method": "/shop.Inventory/Other"}]
@@ -103,6 +106,7 @@ async def test_a_key_belongs_to_its_caller_its_method_and_its_request(shop: Shop
     assert shop.orders() == sorted(first)
 
 
+@pytest.mark.slow
 async def test_the_key_may_be_a_field_and_the_caller_a_coroutine(shop: Shop) -> None:
     async def caller(_: object) -> int:
         return 7
@@ -143,6 +147,7 @@ async def test_ok_by_its_number_is_a_success(lite: Shop) -> None:
     assert (got.code, [got.text]) == (StatusCode.OK, lite.orders())
 
 
+@pytest.mark.slow
 async def test_a_failure_is_rolled_back_and_not_stored(shop: Shop) -> None:
     nothing = shop.then
     async with shop.grpc() as port:

@@ -25,6 +25,8 @@ from bothends.endpoints.http import transaction
 from tests.endpoints.shop import Shop
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 
 def client(to: Any, raises: bool = False) -> httpx.AsyncClient:
     if isinstance(to, str):

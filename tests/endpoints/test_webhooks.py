@@ -128,6 +128,7 @@ def test_an_empty_secret_is_refused_at_the_start(scheme: Any, secrets: list[str]
         scheme(*secrets)
 
 
+@pytest.mark.slow
 async def test_a_webhook_that_fails_twice_and_then_comes_twice_has_one_effect(url: str, service: Service) -> None:
     shop, app, sender = Shop(service.name, url, asynchronous=True), FastAPI(), StandardWebhooks(NEW, clock=lambda: SENT)
     shop.then = lambda *_: 1 / (shop.runs > 2)

@@ -14,6 +14,8 @@ from examples.lessons.shop import make_shop
 from tests.docs.pages import blocks
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 
 

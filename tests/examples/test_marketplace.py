@@ -24,6 +24,8 @@ from examples.marketplace.payments import Base as PaymentsBase
 from examples.marketplace.play.market import SHELVES, TABLES
 from examples.marketplace.saga import DEADLINE, TIME_TO_CANCEL, checkout
 
+pytestmark = pytest.mark.slow
+
 ANNA = OrderPlaced("P-2026-000123", "anna", "girona", [Line("formatge-curat", 2, 1450)])
 SERVICES = (services.orders, services.inventory, services.payments, services.delivery, services.catalogue, services.analytics)
 booked: dict[str, int] = {}

@@ -100,6 +100,7 @@ def test_pycurl_s_options_make_the_request(options, verb, body):
     assert asked == [(verb, "/a?b", "k", body)]
 
 
+@pytest.mark.slow
 def test_a_fault_is_an_error_of_pycurl_and_hiding_it_loses_the_call(port):  # noqa: F811
     def page():
         with closing(pycurl.Curl()) as curl:
@@ -113,6 +114,7 @@ def test_a_fault_is_an_error_of_pycurl_and_hiding_it_loses_the_call(port):  # no
     assert [finding.cause for finding in explore(page, [()]).findings] == [FindingCause.SWALLOWED]
 
 
+@pytest.mark.slow
 def test_stripe_s_sdk_gets_a_verdict_with_its_telemetry_on(lite, port, monkeypatch):  # noqa: F811
     monkeypatch.setenv("XDG_CONFIG_HOME", str(lite.path / "settings"))
     code = f"""

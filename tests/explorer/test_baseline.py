@@ -16,6 +16,8 @@ from bothends.explorer.findings.documents import as_dict, as_junit
 from bothends.explorer.findings.pages import as_page
 from tests.explorer.planted.events import ONE, STOCK, Paid
 
+pytestmark = pytest.mark.slow
+
 TABLES = """
 create table deliveries (body);
 create table items (name);

@@ -18,6 +18,8 @@ from tests.explorer.bookings import Booking
 from tests.explorer.planted.events import ONE, STOCK, TWO, Cancelled, Paid, StockMoved
 from tests.explorer.replaying import FAILED_STATEMENT, replay
 
+pytestmark = pytest.mark.slow
+
 THREE = Paid("1003", 3)
 AGAIN = Paid("1001", 4)
 Given = BatchContext[sqlite3.Connection]

@@ -14,6 +14,8 @@ import pytest
 
 from tests.explorer.warm import cold
 
+pytestmark = pytest.mark.slow
+
 BLIND = Path(__file__).with_name("blind")
 PROGRAMS = {path.parent.name: tomllib.loads(path.read_text()) for path in sorted(BLIND.glob("*/program.toml"))}
 NAMES = [

@@ -12,6 +12,8 @@ from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, STOCK, TWO, Paid, StockMoved
 from tests.explorer.replaying import NO_FAULT, replay
 
+pytestmark = pytest.mark.slow
+
 
 class Gateway:
     def refund(self, cents, idempotency_key=None): ...

@@ -10,6 +10,8 @@ from tests.explorer.planted import connect, script
 from tests.explorer.planted.events import ONE, Paid
 from tests.explorer.replaying import DUPLICATE, replay
 
+pytestmark = pytest.mark.slow
+
 TABLES = """
 create table booked (no text, at text default current_timestamp);
 create table workers as select 0 as alive;

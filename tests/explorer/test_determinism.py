@@ -27,6 +27,8 @@ from tests.explorer.test_found import shop
 from tests.testing.background import library_thread
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 PLANTS = [marks.PLANTS[0], outside.PLANTS[1], identities.PLANTS[0], identities.PLANTS[4]]
 
 

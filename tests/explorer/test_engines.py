@@ -14,6 +14,8 @@ from bothends.explorer import explore
 from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted.events import ONE, TWO, Paid
 
+pytestmark = pytest.mark.slow
+
 
 def start(session: Session) -> None:
     session.execute(text("create table log (no text)"))

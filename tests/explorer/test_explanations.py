@@ -9,6 +9,8 @@ from bothends.explorer.functions.web import CheckedAppHttpResponse
 from bothends.explorer.world.outside import shown
 from tests.explorer.programs import causes_of
 
+pytestmark = pytest.mark.slow
+
 LONG = """
     def f():
         with transaction() as db:

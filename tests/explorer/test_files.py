@@ -28,6 +28,8 @@ from bothends.testing.guard import SideEffectGuardForTests
 from tests.explorer.planted.events import ONE, Paid
 from tests.explorer.replaying import CRASH_AFTER_CALL, replay
 
+pytestmark = pytest.mark.slow
+
 
 def prepare(folder):
     for name in ("uploads/old", "empty"):

@@ -2,6 +2,8 @@
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 FIXTURES = """
     import os, sqlite3, types, psycopg, pytest
     from sqlalchemy import StaticPool, create_engine, text

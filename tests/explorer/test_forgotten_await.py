@@ -3,9 +3,13 @@
 from dataclasses import dataclass
 from typing import Any
 
+import pytest
+
 from bothends import AsyncContext, Retry, Service, event
 from bothends.explorer import explore
 from bothends.testing import Harness
+
+pytestmark = pytest.mark.slow
 
 
 @event("fee.due", key="id", topic="fees.events")

@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+import pytest
+
 from bothends import Context, Service
 from bothends.explorer import recorded
 from bothends.explorer.databases import ScratchDatabase
@@ -14,6 +16,8 @@ from bothends.explorer.databases.sqlite.database import LEASE_S
 from bothends.explorer.simulations import CheckerSimulation, SimulatedRunResult
 from bothends.explorer.world.boundaries import Fault, FaultBoundary, FaultPointKind
 from tests.explorer.planted.events import ONE, STOCK, Paid
+
+pytestmark = pytest.mark.slow
 
 
 class Desk:

@@ -4,6 +4,8 @@ import pytest
 
 from tests.explorer.test_functions import KEY, PAY, TWIN, VIEWS, project  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 CONNECT = """
     import os, sqlite3, psycopg
     URL = os.environ["DATABASE_URL"]

@@ -4,6 +4,8 @@ import pytest
 
 from tests.explorer.test_functions_compared import check, says
 
+pytestmark = pytest.mark.slow
+
 
 def harms(folder):
     return {harm for finding in folder.report["findings"] for harm in finding["harms"]}

@@ -4,6 +4,8 @@ import pytest
 
 from tests.explorer.programs import causes_of, endings
 
+pytestmark = pytest.mark.slow
+
 TABLES = """
 create table sessions as select 1 as id, 0 as last_seen;
 create table log (text);

@@ -7,6 +7,8 @@ import pytest
 
 from tests.explorer.test_functions import GOES_ON, SUBSCRIBER
 
+pytestmark = pytest.mark.slow
+
 HEAD = """
 import asyncio, logging, os, secrets, threading, time, uuid, celery, requests, sqlalchemy
 app = celery.Celery(broker="memory://")

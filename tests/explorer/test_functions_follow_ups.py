@@ -5,6 +5,8 @@ import pytest
 from tests.explorer.test_functions_blamed import harms
 from tests.explorer.test_functions_compared import check, says
 
+pytestmark = pytest.mark.slow
+
 QUEUES = {
     "celery": ("", "app.task(acks_late=True)", "f.apply_async(countdown=60)"),
     "huey": ("import huey", "huey.MemoryHuey().task()", "f.schedule(delay=60)"),

@@ -11,6 +11,8 @@ from bothends.explorer import explore
 from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.world import turns
 
+pytestmark = pytest.mark.slow
+
 LAZY_ENGINE = """
     import os
     from sqlalchemy.ext.asyncio import create_async_engine

@@ -11,6 +11,8 @@ from bothends import ConfigError
 from bothends.explorer.functions.samples import parsed
 from tests.explorer.test_functions import SETTINGS
 
+pytestmark = pytest.mark.slow
+
 SQL = """
     import sqlite3
     from contextlib import closing

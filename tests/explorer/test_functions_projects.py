@@ -9,6 +9,8 @@ from bothends.stores.steps import SqlResult
 from tests.explorer.test_functions import PAY, TWIN, VIEWS, project  # noqa: F401
 from tests.explorer.test_mail import port  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 SHOP = """
     import sqlite3
     from contextlib import closing

@@ -6,6 +6,8 @@ from tests.explorer.test_functions_blamed import harms
 from tests.explorer.test_functions_compared import check
 from tests.explorer.test_functions_follow_ups import QUEUES
 
+pytestmark = pytest.mark.slow
+
 MARK = 'sql("update orders set paid = true where id = 7 and not paid returning id")'
 AT_ONCE = {"celery": "f.delay(id)", "huey": "f(id)", "dramatiq": "f.send(id)", "rq": "queue.enqueue(f, id)"}
 SPARED = {

@@ -3,8 +3,12 @@
 from importlib.util import module_from_spec, spec_from_file_location
 from unittest import mock
 
+import pytest
+
 from bothends.explorer import explore, recorded
 from bothends.explorer.world.memory import UserGlobalsSnapshot
+
+pytestmark = pytest.mark.slow
 
 APP = """
     import sqlite3

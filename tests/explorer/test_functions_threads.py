@@ -4,6 +4,8 @@ import pytest
 
 from tests.explorer.programs import causes_of
 
+pytestmark = pytest.mark.slow
+
 WORK = """
 import asyncio
 from time import monotonic, sleep

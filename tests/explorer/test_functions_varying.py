@@ -4,6 +4,8 @@ import pytest
 
 from tests.explorer.programs import causes_of, endings
 
+pytestmark = pytest.mark.slow
+
 LOSES = """
 def f():
     sql("insert into pictures (name) values ('anna') on conflict do nothing")

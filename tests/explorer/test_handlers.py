@@ -24,6 +24,8 @@ from tests.explorer.bookings import Booking
 from tests.explorer.planted.events import ONE, STOCK, TWO, Paid, StockMoved
 from tests.explorer.replaying import DUPLICATE, NO_FAULT, replay
 
+pytestmark = pytest.mark.slow
+
 
 class Desk:
     """A port whose methods are coroutines."""

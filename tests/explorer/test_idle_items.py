@@ -8,6 +8,8 @@ from bothends import ConfigError, JobRun, Service
 from tests.explorer.planted.events import ONE, Cancelled, Paid
 from tests.explorer.replaying import NO_FAULT, replay
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def shop():

@@ -16,6 +16,7 @@ TABLE, GIVE = "create table gifts (units integer)", "insert into gifts values (2
 pytestmark = [
     pytest.mark.parametrize("is_async", [False, True], ids=["sync", "async"]),
     pytest.mark.parametrize("store", ["sqlite", pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))]),
+    pytest.mark.slow,
 ]
 
 

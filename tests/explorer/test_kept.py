@@ -7,6 +7,8 @@ from bothends.explorer.databases.postgresql import kept
 from bothends.stores.postgresql.connection import PostgresqlConnection
 from bothends.stores.steps import run
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.needs("postgresql")
 def test_sample_rows_come_back_in_their_order_when_a_page_fills_up(pg_database):

@@ -17,6 +17,8 @@ from tests.explorer.test_waiting import waiting
 from tests.testing.test_native_clients import rpc, web  # noqa: F401
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 C = """
 import contextlib, ctypes, os, socket, sqlite3, struct
 libc = ctypes.CDLL(None)

@@ -10,6 +10,8 @@ from tests.explorer.replaying import FAILED_CALL, replay
 from tests.explorer.test_functions_blamed import harms
 from tests.explorer.test_functions_compared import check
 
+pytestmark = pytest.mark.slow
+
 CHECKOUT = """
     def post():
         for left in reversed(range({tries})):

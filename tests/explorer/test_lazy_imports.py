@@ -7,6 +7,8 @@ from tests.explorer.folders import Folder
 from tests.explorer.test_functions_projects import SHOP
 from tests.ports import reserved_port
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def cold(tmp_path):

@@ -14,6 +14,8 @@ from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted.events import ONE, Paid
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 
 def explored(action):
     service = Service("leftovers")

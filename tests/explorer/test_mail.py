@@ -13,6 +13,8 @@ from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted.events import ONE, Paid
 from tests.explorer.replaying import CRASH_AFTER_CALL, replay
 
+pytestmark = pytest.mark.slow
+
 CONTEXT = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 
 

@@ -18,6 +18,8 @@ from tests.explorer.planted import say, script
 from tests.explorer.planted.events import ONE, TWO, Cancelled, Paid
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 EVENTS = [ONE, TWO]
 TABLES = """
 create table stock (units integer not null);

@@ -12,6 +12,8 @@ from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted import say, script
 from tests.explorer.planted.events import ONE, STOCK, TWO, Cancelled, Paid, Priced
 
+pytestmark = pytest.mark.slow
+
 
 def causes(report):
     return [finding.cause for finding in report.findings]

@@ -20,6 +20,8 @@ from bothends.explorer.world.boundaries import Fault, FaultPointKind
 from tests.explorer.mutants import MUTANTS, Mutant
 from tests.explorer.planted.events import ONE, TWO, Paid, StockMoved
 
+pytestmark = pytest.mark.slow
+
 EVENTS = (ONE, Paid("1001", 3), TWO)
 EQUIVALENT = {
     "the key retry does not look whether it is done": "the key's lease is asked before the commit, and is gone",

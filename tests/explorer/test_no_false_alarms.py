@@ -13,6 +13,8 @@ from bothends.explorer import explore
 from tests.explorer.planted import say, script
 from tests.explorer.planted.events import ONE, STOCK, TWO, Paid
 
+pytestmark = pytest.mark.slow
+
 TAKE = "update stock set units = units - ?"
 
 

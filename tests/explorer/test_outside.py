@@ -210,6 +210,7 @@ def charging(client: Callable[[str, str | None], None], keyed: bool) -> Service:
     return service
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("client", CLIENTS)
 def test_a_request_with_a_key_may_be_repeated(client: Callable[[str, str | None], None]) -> None:
     report = explore(charging(client, True), [ONE])
@@ -217,6 +218,7 @@ def test_a_request_with_a_key_may_be_repeated(client: Callable[[str, str | None]
     assert not report.notes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("client", CLIENTS)
 def test_a_request_without_a_key_may_not_be_repeated(client: Callable[[str, str | None], None]) -> None:
     report = explore(charging(client, False), [ONE])
@@ -224,6 +226,7 @@ def test_a_request_without_a_key_may_not_be_repeated(client: Callable[[str, str 
     assert "call POST bank.example:8080/charges" in report.findings[0].ending[0]
 
 
+@pytest.mark.slow
 def test_coroutines_with_httpx() -> None:
     service = Service("charging")
 
@@ -237,6 +240,7 @@ def test_coroutines_with_httpx() -> None:
     assert {finding.cause for finding in report.findings} == {FindingCause.CALL_WITHOUT_KEY}, str(report)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("get", [urllib.request.urlopen, httpx.get], ids=["urllib", "httpx"])
 def test_nobody_else_is_called(get: Callable[[str], Any]) -> None:
     service = Service("calling")
@@ -256,6 +260,7 @@ def test_nobody_else_is_called(get: Callable[[str], Any]) -> None:
     assert "http://elsewhere.example:80" in said
 
 
+@pytest.mark.slow
 def test_afterwards_the_clients_are_as_they_were() -> None:
     before = http.client.HTTPConnection.connect, httpx.HTTPTransport.handle_request
     explore(charging(by_httpx, True), [ONE], budget=3)

@@ -19,6 +19,8 @@ from bothends.explorer import Report, explore
 from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.remedies import FOR_LOOPS
 
+pytestmark = pytest.mark.slow
+
 
 def printed(cause: FindingCause) -> list[str]:
     return re.findall("`([^`]+)`", FOR_LOOPS.get(cause, cause.remedy))

@@ -43,6 +43,7 @@ def start(db: sqlite3.Connection) -> None:
     db.executescript(STOCK + "create table tries (no text primary key, n integer);")
 
 
+@pytest.mark.slow
 def test_two_deaths_are_needed(database: str) -> None:
     assert explore(gives_up(True), [ONE], start=start, database=database).ok
     report = explore(gives_up(True), [ONE], start=start, database=database, depth=2, budget=400)
@@ -54,6 +55,7 @@ def test_two_deaths_are_needed(database: str) -> None:
     assert [line.kind for line in finding.story].count("fault") == 2
 
 
+@pytest.mark.slow
 def test_a_right_handler_survives_pairs_of_faults_within_the_budget(database: str) -> None:
     report = explore(gives_up(False), [ONE], start=start, database=database, depth=2, budget=250)
     assert report.ok, str(report)

@@ -10,6 +10,8 @@ from bothends.explorer import explore
 from bothends.explorer.findings.reports import Report
 from tests.explorer.planted import Plant, identities, marks, orders, outside
 
+pytestmark = pytest.mark.slow
+
 PLANTS = [*marks.PLANTS, *outside.PLANTS, *identities.PLANTS, *orders.PLANTS]
 
 

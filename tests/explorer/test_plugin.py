@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 SHOP = """
 import sqlite3
 from dataclasses import dataclass

@@ -23,6 +23,8 @@ from bothends.stores.postgresql.connection import limited
 from tests.explorer.planted import Plant, identities, marks, orders, outside
 from tests.explorer.planted.events import ONE, STOCK, TWO, Paid
 
+pytestmark = pytest.mark.slow
+
 PLANTS = [marks.PLANTS[3], outside.PLANTS[0], outside.PLANTS[4], identities.PLANTS[1], orders.PLANTS[0]]
 DB = Context[psycopg.Connection[Any]]
 TAKE = "update stock set units = units - %s"

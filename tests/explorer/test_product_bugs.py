@@ -14,6 +14,8 @@ from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.steps import Sql
 from tests.explorer.planted import Plant, marks
 
+pytestmark = pytest.mark.slow
+
 RIGHT = marks.PLANTS[1]
 
 

@@ -6,6 +6,8 @@ import sys
 import threading
 from unittest import mock
 
+import pytest
+
 from bothends import Service
 from bothends.explorer import explore, progress
 from bothends.explorer.progress import CheckProgressDisplay, ProfilerSample, call_in, shown_on
@@ -66,6 +68,7 @@ def test_a_hash_in_c_is_known_by_the_users_line():
     assert "hashing a password at " in said_after([{call}] * progress.SAMPLES_MIN)
 
 
+@pytest.mark.slow
 def test_the_slow_line_of_a_real_check_is_named_and_the_story_stays():
     named = threading.Lock()
     named.acquire()

@@ -11,6 +11,8 @@ from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.functions.callers import caller_of
 from tests.explorer.replaying import NO_FAULT, replay
 
+pytestmark = pytest.mark.slow
+
 huey = MemoryHuey()
 
 

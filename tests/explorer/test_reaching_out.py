@@ -15,6 +15,8 @@ from bothends.explorer.findings.causes import FindingCause
 from bothends.testing.guard import OutsideRefused, SideEffectGuardForTests
 from tests.explorer.replaying import NO_FAULT, replay
 
+pytestmark = pytest.mark.slow
+
 
 def in_a_pool(connection):
     with ThreadPoolExecutor() as pool:

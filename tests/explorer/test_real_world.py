@@ -28,6 +28,8 @@ from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted.events import ONE, Paid
 from tests.testing.background import connecting, library_thread
 
+pytestmark = pytest.mark.slow
+
 
 class Server:
     """Counts who connects, and what is sent on the connection that is open from the start."""

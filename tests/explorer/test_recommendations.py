@@ -1,10 +1,14 @@
 """A report gives general advice for each cause, and says what the check has not seen."""
 
+import pytest
+
 from bothends.explorer import Finding, Report
 from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.remedies import FOR_FUNCTIONS
 from tests.explorer.test_functions import SETTINGS
 from tests.explorer.test_functions_compared import check, says
+
+pytestmark = pytest.mark.slow
 
 SHARED_HELPER = """
     import smtplib

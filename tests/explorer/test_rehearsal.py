@@ -13,6 +13,8 @@ import pytest
 from tests.explorer.test_kernel_guard import IN_A_CYCLE, C, has_ended, tcp  # noqa: F401
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 HEAD = (
     C
     + """

@@ -20,6 +20,8 @@ from tests.explorer.planted.events import ONE, TWO, Paid, StockMoved
 from tests.explorer.reference import documented
 from tests.explorer.replaying import CRASH_AFTER_CALL, DUPLICATE, FAILED_STATEMENT, NO_FAULT, replay
 
+pytestmark = pytest.mark.slow
+
 TABLES = """
 create table stock (units integer not null);
 insert into stock values (10);

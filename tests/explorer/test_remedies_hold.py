@@ -16,6 +16,8 @@ from bothends.testing import Harness
 from tests.explorer.planted.events import ONE, TWO, Paid, StockMoved
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 def printed(remedy):
     return re.findall("`([^`]+)`", remedy)

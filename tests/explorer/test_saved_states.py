@@ -212,17 +212,20 @@ def one_is_sold(db: sqlite3.Connection) -> bool:
     return bool(db.execute("select count(*) = 1 and (select units from stock) = 0 from sold").fetchone()[0])
 
 
+@pytest.mark.slow
 def test_messages_of_one_kind_may_come_in_any_order() -> None:
     report = explore(first_come(1), [ONE, TWO], start=start)
     assert report.ok, str(report)
 
 
+@pytest.mark.slow
 def test_an_invariant_says_which_results_are_right_where_kinds_differ() -> None:
     assert explore(first_come(1), [ONE, Cancelled("1002")], start=start, invariant=one_is_sold).ok
     without = explore(first_come(1), [ONE, Cancelled("1002")], start=start)
     assert {finding.cause for finding in without.findings} == {FindingCause.ORDER}, str(without)
 
 
+@pytest.mark.slow
 def test_an_invariant_that_does_not_hold_undisturbed_is_a_finding() -> None:
     def never(db: sqlite3.Connection) -> None:
         raise AssertionError("stock is never right")
@@ -235,6 +238,7 @@ def test_an_invariant_that_does_not_hold_undisturbed_is_a_finding() -> None:
     )
 
 
+@pytest.mark.slow
 def test_an_invariant_finds_what_the_comparison_finds_as_well() -> None:
     service = Service("naive")
 
@@ -249,6 +253,7 @@ def test_an_invariant_finds_what_the_comparison_finds_as_well() -> None:
     assert any("the invariant does not hold" in line for line in report.findings[0].ending)
 
 
+@pytest.mark.slow
 def test_a_handler_that_never_succeeds_ends_as_a_note() -> None:
     service = Service("hopeless")
 

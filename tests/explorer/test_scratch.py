@@ -28,6 +28,8 @@ from tests.explorer.planted import marks
 from tests.explorer.planted.events import ONE, STOCK, Paid
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 DB = Context[psycopg.Connection[Any]]
 
 

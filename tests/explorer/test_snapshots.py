@@ -13,6 +13,8 @@ from bothends.explorer.databases.sqlite.database import read as read_sqlite
 from bothends.explorer.functions.sources import UserDatabaseFinder
 from tests.conftest import fresh_database
 
+pytestmark = pytest.mark.slow
+
 POSTGRESQL = """
 create schema "Sales";
 create type state as enum ('new', 'it''s paid');

@@ -15,6 +15,8 @@ from bothends.explorer import answering, explore
 from bothends.testing.http import Answer
 from tests.explorer.planted.events import ONE, Paid
 
+pytestmark = pytest.mark.slow
+
 URL = "http://provider.example"
 charges: dict[str, str] = {}
 count = 0

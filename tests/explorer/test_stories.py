@@ -14,6 +14,8 @@ from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, STOCK, TWO, Cancelled, Paid, Priced, StockMoved
 from tests.explorer.replaying import CRASH_AFTER_CALL, FAILED_COMMIT, REORDER, replay
 
+pytestmark = pytest.mark.slow
+
 SEATS = "create table seats (holder text); insert into seats values (null); create table prices (cents integer);"
 
 

@@ -12,6 +12,8 @@ from bothends.explorer.world.boundaries import Fault, FaultPointKind
 from tests.explorer.planted import say, script
 from tests.explorer.replaying import CRASH_AFTER_COMMIT, NO_FAULT, replay
 
+pytestmark = pytest.mark.slow
+
 FIRES_FIRST = FaultPointKind.DELIVER, Fault.FIRES_FIRST
 
 

@@ -11,6 +11,8 @@ from sqlalchemy import text
 
 from bothends.explorer import answering, explore
 
+pytestmark = pytest.mark.slow
+
 
 class Payments:
     """Takes requests with one key for one."""

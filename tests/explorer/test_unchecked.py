@@ -21,6 +21,8 @@ from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, STOCK, Paid
 from tests.explorer.replaying import FAILED_STATEMENT, replay
 
+pytestmark = pytest.mark.slow
+
 TAKE = "update stock set units = units - 1"
 
 

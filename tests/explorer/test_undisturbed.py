@@ -19,6 +19,8 @@ from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, STOCK, Cancelled, Paid
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 Handler = Callable[[Any, Any], Any]
 
 

@@ -21,6 +21,8 @@ from tests.explorer.planted.events import ONE, STOCK, Paid
 from tests.explorer.test_scratch import as_role, role
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 APP = """
 import sys
 import threading

@@ -72,6 +72,7 @@ def test_the_harness_refuses_an_in_memory_database_that_it_cannot_reach():
         Harness(service, database=service.database).__enter__()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "driver", ["sqlite", *(pytest.param(name, marks=pytest.mark.needs("postgresql")) for name in ("psycopg", "psycopg2"))]
 )

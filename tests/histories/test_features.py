@@ -38,11 +38,13 @@ def test_a_few_histories_break_no_promise():
     search(ROUND, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("history", FOUND)
 def test_a_history_that_once_showed_a_fault_has_none(history):
     assert output_of("tests.histories.features", "replay", *history.split()).endswith("no fault\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(0, ROUND, PART))
 def test_no_pair_of_features_breaks_a_promise(seed):
     search(seed, PART)

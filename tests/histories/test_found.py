@@ -4,6 +4,8 @@ import pytest
 
 from tests.histories.running import output_of
 
+pytestmark = pytest.mark.slow
+
 FOUND = [
     "log stop_workers switch_outbox_keep topics_are_deleted",
     "log lose_events switch_outbox_keep topics_are_deleted",

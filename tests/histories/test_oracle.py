@@ -14,6 +14,7 @@ def found():
     return json.loads(output_of("tests.histories.mistakes"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mistake", MISTAKES, ids=lambda mistake: mistake.__name__)
 def test_the_oracle_notices_each_planted_mistake(mistake, found):
     assert found[mistake.__name__] == MISTAKES[mistake]

@@ -4,6 +4,8 @@ import pytest
 
 from tests.histories.running import output_of
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(
     "history",

@@ -2,6 +2,8 @@
 
 from collections import Counter
 
+import pytest
+
 from tests.histories import search
 from tests.histories.history import Outcome
 from tests.histories.report import Report
@@ -48,6 +50,7 @@ def test_a_seed_decides_the_longer_histories():
     assert drawn(1) == drawn(1) != drawn(2)
 
 
+@pytest.mark.slow
 def test_forks_try_each_history_that_is_possible_once():
     """Of ``pause`` and ``resume``, only these are: pause; pause, resume; pause, resume, pause."""
     printed = output_of("tests.histories", "triples", "--ground", "log", "--jobs", 1, "--among", "pause", "resume")

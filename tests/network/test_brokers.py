@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-pytestmark = [pytest.mark.namespaces, pytest.mark.needs("postgresql")]
+pytestmark = [pytest.mark.namespaces, pytest.mark.needs("postgresql"), pytest.mark.slow]
 
 METRICS_PORT = 9466
 each_broker = pytest.mark.parametrize(

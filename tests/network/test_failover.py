@@ -2,7 +2,7 @@
 
 import pytest
 
-pytestmark = [pytest.mark.namespaces, pytest.mark.needs("postgresql")]
+pytestmark = [pytest.mark.namespaces, pytest.mark.needs("postgresql"), pytest.mark.slow]
 
 
 def test_events_flow_after_the_name_has_moved_during_a_handlers_transaction(deployment):

@@ -11,7 +11,7 @@ import pytest
 from tests.network.hosts import Network
 from tests.waiting import until
 
-pytestmark = pytest.mark.namespaces
+pytestmark = [pytest.mark.namespaces, pytest.mark.slow]
 
 # Nothing listens, so a packet that arrives is answered with a reset. Any ICMP message would raise another error.
 CONNECT = "import socket, sys; socket.create_connection((sys.argv[1], 9), float(sys.argv[2]))"

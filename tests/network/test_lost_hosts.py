@@ -2,7 +2,7 @@
 
 import pytest
 
-pytestmark = [pytest.mark.namespaces, pytest.mark.needs("postgresql")]
+pytestmark = [pytest.mark.namespaces, pytest.mark.needs("postgresql"), pytest.mark.slow]
 
 
 def test_the_work_of_a_vanished_host_moves_and_the_server_ends_its_sessions(deployment):

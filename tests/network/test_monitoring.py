@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-pytestmark = [pytest.mark.namespaces, pytest.mark.needs("postgresql")]
+pytestmark = [pytest.mark.namespaces, pytest.mark.needs("postgresql"), pytest.mark.slow]
 
 DASHBOARD_PORT, METRICS_PORT = 8642, 9466
 SECRET = "not-a-secret-" * 3

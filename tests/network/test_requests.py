@@ -2,7 +2,7 @@
 
 import pytest
 
-pytestmark = [pytest.mark.namespaces, pytest.mark.needs("postgresql")]
+pytestmark = [pytest.mark.namespaces, pytest.mark.needs("postgresql"), pytest.mark.slow]
 
 
 def test_a_waiting_ask_gets_its_reply_after_a_failover(deployment):

@@ -22,12 +22,14 @@ diff --git a/src/sum.py b/src/sum.py
 """
 
 
+@pytest.mark.slow
 @each_patch
 def test_the_patch_applies_to_todays_source(patch: Path) -> None:
     reason = misfit(patch, ROOT)
     assert reason is None, of_misfit(reason)
 
 
+@pytest.mark.slow
 @each_patch
 def test_the_patch_changes_only_the_product_and_names_a_test_that_is_there(patch: Path) -> None:
     changed = re.findall(r"^(?:--- a|\+\+\+ b)/(.*)", patch.read_text(), re.MULTILINE)

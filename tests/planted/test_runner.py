@@ -18,6 +18,8 @@ from tests.planted.patching import applied
 from tests.planted.verdicts import with_fault, without_fault
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 CONFTEST = """
 def pytest_collection_modifyitems(config, items):
     config.hook.pytest_deselected(items=[item for item in items if item.name == "test_server"])

@@ -17,6 +17,8 @@ import pytest
 from tests.cli.test_processes import Project
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 HERE = Path(__file__).parent
 WINDOWS = """
 import tests.platforms.windows

@@ -19,6 +19,8 @@ from bothends.stores.steps import Sql, Steps, run
 from tests.engine.ownership.network import Network
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 BACKEND_KEY = b"K\0\0\0\x0c"
 DIRECT = "options=-c%20bothends.pooler%3Doff"
 

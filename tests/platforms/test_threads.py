@@ -16,6 +16,8 @@ from bothends.brokers.client_thread import ClientThreadPool
 from bothends.brokers.time_limit import is_polling, poll_limit
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 
 class InheritingThread(threading.Thread):
     def __init__(self, *, context: Context | None = None, **options: Any) -> None:

@@ -112,6 +112,7 @@ def flow(folder: Path, gateway: str, database: str, token: str) -> dict[str, Any
     return said
 
 
+@pytest.mark.slow
 def test_an_order_is_charged_and_booked_once(tmp_path: Path, gateway: str, database: str) -> None:
     assert flow(tmp_path, gateway, database, "visa") == {
         "confirmed": [[ORDER_ID, "r-1"]],
@@ -121,6 +122,7 @@ def test_an_order_is_charged_and_booked_once(tmp_path: Path, gateway: str, datab
     assert calls_of(gateway) == [f"charge-{ORDER_ID}"]
 
 
+@pytest.mark.slow
 def test_a_declined_card_is_a_dead_letter(tmp_path: Path, gateway: str, database: str) -> None:
     assert flow(tmp_path, gateway, database, "declined") == {
         "confirmed": [],
@@ -130,6 +132,7 @@ def test_a_declined_card_is_a_dead_letter(tmp_path: Path, gateway: str, database
     assert calls_of(gateway) == [f"charge-{ORDER_ID}"]
 
 
+@pytest.mark.slow
 def test_a_lost_answer_is_found_out_and_not_charged_again(tmp_path: Path, gateway: str, database: str) -> None:
     assert flow(tmp_path, gateway, database, "lost") == {
         "confirmed": [[ORDER_ID, "r-1"]],
@@ -163,6 +166,7 @@ with Session(create_engine(os.environ["DATABASE_URL"])) as session:
 """
 
 
+@pytest.mark.alone
 def test_a_death_between_the_gateway_and_the_commit_charges_once(
     tmp_path: Path,
     gateway: str,

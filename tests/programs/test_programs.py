@@ -16,6 +16,8 @@ from bothends.stores import open_store
 from bothends.stores.schema import apply
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 HERE = Path(__file__).parent
 PROGRAMS = (
     "drivers.py",

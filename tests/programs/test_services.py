@@ -20,6 +20,8 @@ from bothends.stores.schema import apply
 from tests.programs.processes import prefix_topics, running
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 HERE = Path(__file__).parent
 
 

@@ -6,7 +6,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import get_args
 
+import pytest
+
 from bothends.stores import meta
+
+pytestmark = pytest.mark.slow
 
 PACKAGE = Path(__file__).parents[2] / "src" / "bothends"
 LEAVES = ("stores", "explorer", "demo", "testing")

@@ -52,6 +52,7 @@ def test_the_dashboard_is_an_attribute_of_the_package():
     assert printed("import bothends; print(bothends.web.mount.__name__)") == ["mount"]
 
 
+@pytest.mark.slow
 def test_without_extras_only_the_dashboard_is_missing():
     program = """
 import inspect, sys
@@ -67,6 +68,7 @@ except MissingExtra as error:
     assert "bothends[web]" in " ".join(printed(program))
 
 
+@pytest.mark.slow
 def test_without_a_tasks_api_only_the_django_backend_is_missing():
     program = """
 import sys, django

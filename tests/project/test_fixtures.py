@@ -11,6 +11,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from tests.conftest import fresh_database
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(
     "server",

@@ -7,6 +7,8 @@ import sys
 import tomllib
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
 MAY_KNOW_DATABASES = {"demo", "explorer", "stores", "testing"}
 KNOW_NOTHING = {"__init__", "__main__", "errors", "message"}
@@ -57,6 +59,7 @@ def test_only_the_wiring_creates_the_configuration_of_a_consumer() -> None:
     assert creating == [PACKAGE / "features" / "wiring.py"]
 
 
+@pytest.mark.slow
 def test_the_command_line_imports_explorer_demo_and_test_kit_only_when_they_are_asked_for() -> None:
     program = """
 import pkgutil, sys

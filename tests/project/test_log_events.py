@@ -6,7 +6,11 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 from bothends.telemetry import logs
+
+pytestmark = pytest.mark.slow
 
 SOURCE = Path(__file__).parents[2] / "src" / "bothends"
 LEVELS = {"debug", "info", "warning", "error", "critical", "exception", "log"}

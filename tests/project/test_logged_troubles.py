@@ -3,7 +3,11 @@
 import ast
 from pathlib import Path
 
+import pytest
+
 import bothends
+
+pytestmark = pytest.mark.slow
 
 SOURCE = Path(bothends.__file__).parent
 LOGGING = (

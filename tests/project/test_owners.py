@@ -9,6 +9,8 @@ from bothends.stores import open_store
 from bothends.stores.steps import Sql
 from tests.suite.owners import violations
 
+pytestmark = pytest.mark.slow
+
 TESTS = """
     import sys
     from concurrent.futures import ThreadPoolExecutor

@@ -7,6 +7,7 @@ import sys
 import tomllib
 from pathlib import Path
 
+import pytest
 from packaging.requirements import Requirement
 from packaging.version import Version
 
@@ -84,6 +85,7 @@ def test_postgresql_in_docker_is_set_up_like_the_one_of_scripts_services():
         assert re.search(rf'"{name}": "?{value}"?,', script), name
 
 
+@pytest.mark.slow
 def test_a_module_defines_everything_before_it_runs_as_a_program():
     for path in (path for folder in ("src", "bench", "examples") for path in (ROOT / folder).rglob("*.py")):
         conditions = [ast.unparse(node.test) for node in ast.parse(path.read_text()).body[:-1] if isinstance(node, ast.If)]

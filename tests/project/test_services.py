@@ -11,6 +11,8 @@ import pytest
 
 from tests.ports import reserved_port
 
+pytestmark = pytest.mark.slow
+
 SCRIPT = Path(__file__).parents[2] / "scripts" / "services"
 ELSEWHERE = {
     "BOTHENDS_TEST_POSTGRESQL_URL": "postgresql://elsewhere/db",

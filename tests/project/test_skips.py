@@ -2,6 +2,8 @@
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("before", ["", "def test_it(): "], ids=["a file", "a test"])
 @pytest.mark.parametrize("options", [[], ["-n", "2"]], ids=["one process", "xdist"])

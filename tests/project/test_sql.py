@@ -62,6 +62,7 @@ def files_with_sql(package: Path) -> dict[str, list[int]]:
     }
 
 
+@pytest.mark.slow
 def test_no_run_time_code_outside_the_stores_has_sql_on_our_tables():
     assert files_with_sql(PACKAGE) == {}, "write a step function in stores/, and call that"
 

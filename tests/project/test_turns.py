@@ -7,6 +7,8 @@ import pytest
 
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 IS_TAKEN = """
 import fcntl, pathlib, pytest
 

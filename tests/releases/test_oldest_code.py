@@ -9,7 +9,7 @@ from tests.django.project import Project
 from tests.releases.listed import BY_VERSION
 from tests.waiting import HANG_S
 
-pytestmark = pytest.mark.history
+pytestmark = [pytest.mark.history, pytest.mark.slow]
 HANDLERS = """
 from bothends.django import service
 from shop.events import OrderPlaced

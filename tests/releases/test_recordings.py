@@ -30,6 +30,7 @@ def test_no_released_migration_has_changed():
     assert changed == [], "restore these files, and make the change in a new migration"
 
 
+@pytest.mark.slow
 @pytest.mark.history
 @pytest.mark.parametrize("release", [release for release in RELEASES if not release.first_line], ids=str)
 def test_the_checksums_are_those_of_the_release(release):
@@ -49,6 +50,7 @@ def test_a_change_of_a_format_has_a_higher_version_than_the_last_release():
     assert is_higher or not formats.wrong_in_line(last, ROOT), "raise __version__ in src/bothends/__init__.py"
 
 
+@pytest.mark.slow
 def test_a_wrong_line_is_found():
     today = formats.of(ROOT)
     right = replace(RELEASES[-1], **today)
@@ -64,6 +66,7 @@ def paths_in(files):
     return {str(file): found for file, text in texts.items() if (found := _PATH.findall(text))}
 
 
+@pytest.mark.slow
 @each_release
 def test_no_recording_has_a_path_of_the_machine_that_made_it(release):
     assert paths_in([*(DATA / release.commit).rglob("*.*"), *(GROUPS / release.commit).glob("*")]) == {}

@@ -24,6 +24,8 @@ from bothends.testing.conformance.members import publish
 from tests.cli.test_processes import Running
 from tests.waiting import HANG_S, until, until_none_left
 
+pytestmark = pytest.mark.slow
+
 APP = """
 import asyncio
 from dataclasses import dataclass
@@ -201,6 +203,7 @@ def stack() -> Iterator[ExitStack]:
         yield made
 
 
+@pytest.mark.alone
 @pytest.mark.parametrize(("calls", "call_s"), [pytest.param(100, 0.1, id="short"), pytest.param(1000, 5.0, id="a thousand")])
 def test_all_calls_wait_at_once_and_each_effect_happens_once_under_kills(
     stack: ExitStack, tmp_path: Path, pg_database: str, calls: int, call_s: float

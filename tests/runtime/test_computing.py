@@ -19,6 +19,8 @@ from tests.cli.test_processes import Running
 from tests.runtime.computing import Holding, Task
 from tests.waiting import HANG_S, freeze, until
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 STAND_INS = (
     "select count(*) from pg_stat_activity where datname = current_database() and application_name = 'bothends supervisor'"

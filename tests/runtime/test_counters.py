@@ -116,6 +116,7 @@ def test_a_failure_is_logged_once_and_then_counted(caplog: pytest.LogCaptureFixt
     assert said(caplog, "consumer", "fingerprint", "more_since") == [("run_failed", "a.b", "f1", 2)]
 
 
+@pytest.mark.slow
 def test_failures_that_are_remembered_are_bounded(caplog: pytest.LogCaptureFixture) -> None:
     counters = MessageCountLogger(60)
     for n in range(3000):

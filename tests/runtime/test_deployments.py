@@ -22,6 +22,8 @@ from tests.cli.test_processes import Running
 from tests.engine.worker.conftest import attentive
 from tests.waiting import HANG_S, freeze, until
 
+pytestmark = pytest.mark.slow
+
 APP = """
 import os, time
 from dataclasses import dataclass

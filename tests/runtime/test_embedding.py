@@ -101,6 +101,7 @@ async def test_an_embedded_service_warns_that_no_process_is_replaced(
         assert [record.levelname for record in caplog.records if "never_replaced" in record.getMessage()] == ["WARNING"]
 
 
+@pytest.mark.slow
 async def test_a_worker_records_the_application_that_was_started(urls: dict[str, str], tmp_path: Path) -> None:
     """It is known by its handlers, so an embedded worker and one of ``bothends work`` count as the same application."""
     shop = Service("shop", **urls)
@@ -128,6 +129,7 @@ async def test_a_worker_records_the_application_that_was_started(urls: dict[str,
         assert await asyncio.to_thread(threads.stop, HANG_S)
 
 
+@pytest.mark.slow
 async def test_an_embedded_service_relays_and_handles_and_leaves_signals_alone(urls: dict[str, str], tmp_path: Path) -> None:
     shop = Service("shop", **urls)
     stock = shop.consumer("stock")
@@ -171,6 +173,7 @@ async def test_coroutine_handlers_run_on_this_loop_with_the_lifespan(urls: dict[
     assert seen == ["entered", ("a", "resource", True), "left"]
 
 
+@pytest.mark.slow
 async def test_a_synchronous_lifespan_opens_and_closes_on_one_thread_beside_the_loop(urls: dict[str, str]) -> None:
     threads = []
 
@@ -230,6 +233,7 @@ def test_a_service_whose_relay_is_a_process_of_its_own_is_ready(urls: dict[str, 
     assert Service("shop", **urls).problems() == []
 
 
+@pytest.mark.slow
 async def test_an_application_starts_while_the_broker_is_away(
     urls: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -17,6 +17,8 @@ from tests.conftest import fresh_database
 from tests.stores.conftest import prepared
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 def _events(first, end):
     headers = [("ce_specversion", b"1.0"), ("ce_source", b"shop"), ("ce_type", b"placed")]

@@ -5,6 +5,8 @@ import pytest
 from bench.footprint import BURST_CONNECTIONS, IDLE_CONNECTIONS, STATEMENTS_PER_MIN, WAIT_S, footprint
 from bench.replicas import Shape, site
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("broker", ["postgresql", pytest.param("kafka", marks=pytest.mark.needs("kafka"))])
 def test_thirty_consumers_stay_within_the_budget(

@@ -9,6 +9,8 @@ import pytest
 
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(
     ("library", "module", "asked"),

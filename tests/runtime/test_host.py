@@ -50,6 +50,8 @@ from tests.engine.worker.test_host import broker, desk  # noqa: F401
 from tests.engine.worker.working import publish
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 STATEMENTS_MAX = 270
 """In an idle minute."""
 

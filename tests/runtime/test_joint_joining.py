@@ -16,6 +16,8 @@ from bothends.stores.postgresql.connection import PostgresqlConnection
 from tests.runtime.test_joint_start import MANY, TOPIC, ask, shop, start
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 TAKING = "token, epoch = p.epoch + 1"
 DUTIES = ("set topic_ids = :ids", "r.opened <", "select r.id, r.worker", "running where consumer", '": "application:')
 """Parts of the statements that record topic ids, delete and read start markers, read open calls, and record the application."""

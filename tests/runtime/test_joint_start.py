@@ -28,6 +28,8 @@ from bothends.stores.steps import run
 from tests.engine.ownership.network import Network
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 TOPIC = "orders"
 FEW, MANY = 3, 12
 _SYNC = b"S\0\0\0\4"

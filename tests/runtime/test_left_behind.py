@@ -12,6 +12,8 @@ from bothends.stores.schema import apply
 from bothends.stores.steps import Sql
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 APP = """
 import os
 from bothends import Service

@@ -9,6 +9,8 @@ import pytest
 
 from bothends.runtime.child import GC_DEFAULT, GC_THRESHOLDS
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(
     ("before", "after", "frozen"),

@@ -23,7 +23,7 @@ from tests.engine.worker.test_messages import desk, log, stored  # noqa: F401
 from tests.stores.logs import Log
 from tests.waiting import HANG_S, until
 
-pytestmark = pytest.mark.needs("postgresql")
+pytestmark = [pytest.mark.needs("postgresql"), pytest.mark.slow]
 
 
 @pytest.fixture

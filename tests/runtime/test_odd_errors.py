@@ -20,6 +20,8 @@ from bothends.testing.conformance.members import publish
 from tests.runtime.test_embedding import OrderPlaced
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 
 class FromADict(Exception):
     def __getattr__(self, name: str) -> Any:

@@ -21,6 +21,8 @@ from tests.runtime.test_odd_errors import _patience  # noqa: F401
 from tests.stores.handles import POSTGRESQL
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 @event("order.changed", key="order", sequence="version", topic="shop.events")
 @dataclass(frozen=True)

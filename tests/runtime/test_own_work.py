@@ -11,6 +11,8 @@ from bothends import Service, running
 from tests.cli.test_processes import APP, project  # noqa: F401
 from tests.runtime.test_embedding import OrderPlaced, urls  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 BESIDE = """
 import asyncio, multiprocessing, sys
 odd = shop.consumer("odd", owner="team", retry=Retry(attempts=1), timeout_s=3600)

@@ -47,6 +47,7 @@ def network(pg_database: str, probes: HealthProbes) -> Iterator[Failover]:
         yield made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("server", ["database", "broker"])
 def test_a_broken_connection_does_not_blame_its_server(probes: HealthProbes, network: Failover, server: str) -> None:
     if server == "database":

@@ -9,6 +9,8 @@ import pytest
 
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 APP = """
 import os, subprocess
 from contextlib import asynccontextmanager

@@ -23,6 +23,8 @@ from tests.runtime.test_computing import STAND_INS, TROUBLES, Shop, shop  # noqa
 from tests.runtime.test_supervisor import exists
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 # ruff: noqa: F811
 
 PATIENT = Holding(0, timeout_s=3600.0)

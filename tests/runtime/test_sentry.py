@@ -15,6 +15,8 @@ from tests.django.project import Project
 from tests.django.task_projects import BACKEND, write_tasks
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 SENTRY = """
 import json, logging, sentry_sdk
 from sentry_sdk.integrations.logging import LoggingIntegration

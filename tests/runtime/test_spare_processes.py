@@ -14,6 +14,8 @@ from bothends.stores import open_store
 from bothends.stores.schema import apply
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 SUPERVISED = "tests.runtime.supervised"
 

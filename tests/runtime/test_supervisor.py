@@ -135,6 +135,7 @@ def lives_on(pid: int) -> bool:
     return not int(status["ShdPnd"], 16) & 1 << signal.SIGKILL - 1 and exists(pid)
 
 
+@pytest.mark.slow
 def test_the_supervisor_says_when_all_are_ready_and_drains_on_sigterm(family: Family) -> None:
     family.start({"does": "works"}, {"does": "works"})
     family.until(lambda: "running" in family.events())
@@ -144,6 +145,7 @@ def test_the_supervisor_says_when_all_are_ready_and_drains_on_sigterm(family: Fa
     assert not any(exists(pid) for n in range(2) for pid in family.pids(n))
 
 
+@pytest.mark.slow
 def test_a_killed_child_is_back_within_a_second_or_two(family: Family) -> None:
     family.start({"does": "works"}, {"does": "works"})
     family.until(lambda: "running" in family.events())
@@ -189,6 +191,7 @@ def test_programs_outlive_only_a_child_that_stops_cleanly(
             os.kill(pid, signal.SIGKILL)
 
 
+@pytest.mark.slow
 def test_a_child_that_dies_on_and_on_is_slowed_down_and_others_go_on(family: Family) -> None:
     family.start({"does": "dies_ready"}, {"does": "works"})
     family.until(lambda: len(family.said("child_died")) == 2)
@@ -218,6 +221,7 @@ def computing(family: Family, seconds: float, **task: object) -> None:
     family.until(lambda: "running" in family.events())
 
 
+@pytest.mark.slow
 def test_a_child_that_computes_within_its_time_is_left_alone_and_can_finish_after_sigterm(family: Family) -> None:
     computing(family, 3600)
     family.until(lambda: "child_computes" in family.events(), meanwhile=family.let_pass)
@@ -230,6 +234,7 @@ def test_a_child_that_computes_within_its_time_is_left_alone_and_can_finish_afte
     assert family.events() == ["running", "child_computes", "stopping", "stopped"]
 
 
+@pytest.mark.slow
 def test_a_child_that_computes_beyond_its_time_is_killed(family: Family) -> None:
     computing(family, 5)
     family.until(lambda: "child_silent" in family.events(), meanwhile=family.let_pass)
@@ -237,6 +242,7 @@ def test_a_child_that_computes_beyond_its_time_is_killed(family: Family) -> None
     family.until(lambda: len(family.pids()) >= 2)
 
 
+@pytest.mark.slow
 def test_a_handler_that_has_returned_excuses_no_silence(family: Family) -> None:
     computing(family, 1e9, returns=True)
     family.until(lambda: "child_silent" in family.events(), meanwhile=family.let_pass)
@@ -249,6 +255,7 @@ def test_a_child_that_is_stopped_while_it_computes_is_killed(family: Family) -> 
     family.until(lambda: "child_silent" in family.events(), meanwhile=family.let_pass)
 
 
+@pytest.mark.slow
 def test_a_child_whose_work_has_stopped_falls_silent_and_is_killed(family: Family) -> None:
     """Although one of its handlers still has time."""
     family.start({"does": "stalls", "until": 1e9}, silence=1)
@@ -257,6 +264,7 @@ def test_a_child_whose_work_has_stopped_falls_silent_and_is_killed(family: Famil
     family.until(lambda: len(family.pids()) >= 2)
 
 
+@pytest.mark.slow
 def test_a_child_that_lives_and_never_gets_ready_is_reported_again_and_again(family: Family) -> None:
     family.start({"does": "works"}, {"does": "never_ready"}, silence=3600)
 
@@ -267,6 +275,7 @@ def test_a_child_that_lives_and_never_gets_ready_is_reported_again_and_again(fam
     assert "running" not in family.events()
 
 
+@pytest.mark.slow
 def test_a_parent_that_was_frozen_itself_kills_nobody(family: Family) -> None:
     family.start({"does": "works"}, silence=1)
     family.until(lambda: "running" in family.events())
@@ -292,6 +301,7 @@ def test_children_end_when_their_parent_is_killed(family: Family) -> None:
     family.until(lambda: not any(exists(pid) for pid in pids))
 
 
+@pytest.mark.slow
 def test_a_child_that_does_not_stop_in_time_is_killed(family: Family) -> None:
     family.start({"does": "ignores"}, {"does": "works"}, stop=1)
     family.until(lambda: "running" in family.events())
@@ -305,6 +315,7 @@ def test_a_child_that_does_not_stop_in_time_is_killed(family: Family) -> None:
     assert family.said("child_killed")[0]["child"] == "c0"
 
 
+@pytest.mark.slow
 def test_a_second_signal_ends_the_wait(family: Family) -> None:
     family.start({"does": "ignores"}, stop=60)
     family.until(lambda: "running" in family.events())
@@ -315,6 +326,7 @@ def test_a_second_signal_ends_the_wait(family: Family) -> None:
     assert family.wait() == 1
 
 
+@pytest.mark.slow
 def test_the_same_wish_twice_is_one(family: Family) -> None:
     family.start({"does": "works"}, stop=60)
     family.until(lambda: "running" in family.events())
@@ -328,12 +340,14 @@ def test_the_same_wish_twice_is_one(family: Family) -> None:
     assert family.wait() == 0
 
 
+@pytest.mark.slow
 def test_wrong_configuration_ends_it_all_at_once_with_2(family: Family) -> None:
     family.start({"does": "is_misconfigured"}, {"does": "works"})
     assert family.wait() == 2
     assert "child_died" not in family.events()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("status", [1, 2])
 def test_a_child_that_cannot_start_is_tried_again(family: Family, status: int) -> None:
     family.start({"does": "exits", "status": status})
@@ -344,6 +358,7 @@ def test_a_child_that_cannot_start_is_tried_again(family: Family, status: int) -
     assert family.wait() == 0
 
 
+@pytest.mark.slow
 def test_a_spare_takes_the_place_of_a_dead_child(family: Family) -> None:
     """It has started before, and is another process than any that has worked."""
     family.start({"does": "works"}, spares=1)
@@ -360,6 +375,7 @@ def test_a_spare_takes_the_place_of_a_dead_child(family: Family) -> None:
     assert not exists(following)
 
 
+@pytest.mark.slow
 def test_two_spares_cover_two_deaths_in_a_row_the_oldest_first(family: Family) -> None:
     family.start({"does": "works"}, spares=2)
     family.until(lambda: "running" in family.events())
@@ -376,6 +392,7 @@ def test_two_spares_cover_two_deaths_in_a_row_the_oldest_first(family: Family) -
     assert family.wait() == 0
 
 
+@pytest.mark.slow
 def test_a_spare_ends_with_its_parent(family: Family) -> None:
     family.start({"does": "works"}, spares=1)
     family.until(lambda: "running" in family.events())

@@ -46,6 +46,7 @@ BROKERS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("broker", BROKERS, ids=lambda url: url.partition(":")[0])
 def test_the_process_reports_the_outage_and_stops_when_told(tmp_path, broker):
     (tmp_path / "shop.py").write_text(APP)
@@ -132,6 +133,7 @@ def test_a_request_that_a_stop_has_cut_off_is_no_outage(monkeypatch):
     assert lost == []
 
 
+@pytest.mark.slow
 def test_the_start_waits_once_for_a_broker_that_is_away_and_not_for_each_consumer(tmp_path, monkeypatch):
     asked = []
 

@@ -3,10 +3,13 @@
 import uuid
 
 import psycopg
+import pytest
 
 from bothends.stores import open_store
 from bothends.stores.schema import apply, grants, script
 from tests.conftest import fresh_database
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_role_that_could_admit_messages_still_can(postgresql_url: str) -> None:

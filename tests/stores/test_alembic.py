@@ -48,6 +48,7 @@ def url_of(request: pytest.FixtureRequest, dialect: str, folder: Path) -> str:
     return url
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:Did not recognize type")  # of ours, without the filter
 @pytest.mark.parametrize("schema", ["bothends", "events"])
 @pytest.mark.parametrize("dialect", ["sqlite", pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))])
@@ -73,6 +74,7 @@ def test_autogenerate_leaves_the_tables_of_bothends_alone(
     assert "bothends" not in upgrade
 
 
+@pytest.mark.slow
 def test_it_leaves_the_broker_alone_and_each_schema_that_is_named_also_the_default_one(
     tmp_path: Path, pg_database: str
 ) -> None:

@@ -22,6 +22,7 @@ def store(request, tmp_path):
     return open_store(f"sqlite:///{tmp_path}/own.db" if request.param == "sqlite" else request.getfixturevalue("pg_database"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("to", [13, 0])
 def test_a_downgrade_counts_the_unfinished_calls(store, to):
     schema.apply(store)
@@ -47,6 +48,7 @@ def test_the_migration_waits_for_no_table_that_is_in_use(pg_database, monkeypatc
         assert schema.apply(store, 14) == ["0014_celery_calls up"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("what", "may"), [("run", True), ("add", False)])
 def test_only_roles_that_run_relays_or_workers_get_the_new_tables(pg_database, what, may):
     store, role = open_store(pg_database), f"Role {uuid.uuid4().hex}"

@@ -148,6 +148,7 @@ def test_a_statement_for_a_vanished_server_fails(postgresql_url: str, opened: Ca
     assert "timed out" in str(client.send(Sql("select 1")).exception(HANG_S))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize("vanishes", [False, True], ids=["stays", "vanishes"])
 def test_a_large_write_waits_for_a_lock_as_long_as_the_server_is_there(
@@ -239,6 +240,7 @@ def test_the_server_watches_a_replication_connection(pg_database: str) -> None:
         assert until(log.answer) == [tuple(map(str, WATCHED))]
 
 
+@pytest.mark.slow
 def test_a_relay_may_leave_its_replication_stream_unread(pg_database: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """A relay reads no events while its broker is down. The server must not take that for a vanished host."""
     monkeypatch.setattr("bothends.stores.postgresql.wal.replication.SENDER_TIMEOUT", "0")

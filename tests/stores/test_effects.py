@@ -209,6 +209,7 @@ def test_unknown_is_repeated_with_the_same_key(store: Store, connection: Connect
     assert len(gateway.charged) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [Permanent("bad token"), NotSent("no route")], ids=["refused", "not sent"])
 def test_a_repeat_that_fails_leaves_the_outcome_unknown(
     store: Store, connection: Connection, message: str, error: Exception
@@ -237,6 +238,7 @@ def test_a_call_that_was_never_sent_does_not_become_unknown(store: Store, connec
     assert (state(store, connection, message), gateway.calls) == ("not_sent", 1)
 
 
+@pytest.mark.slow
 def test_a_call_that_is_not_repeated_after_all_stays_unknown(store: Store, connection: Connection, message: str) -> None:
     """As not sent it would be purged, and a release with ``if_unknown="hold"`` would make it again."""
     gateway = Gateway()
@@ -277,6 +279,7 @@ def test_finding_out_may_fail_and_is_tried_again(store: Store, connection: Conne
     assert len(gateway.charged) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after", [False, True])
 @pytest.mark.parametrize("at", [1, 2])
 def test_death_at_any_step_charges_once(store: Store, connection: Connection, message: str, at: int, after: bool) -> None:

@@ -89,6 +89,7 @@ def test_two_members_never_take_one_partition(pair: tuple[Member, Member]) -> No
     assert [one.number for one in first.beat()] == [1 - taken.number]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("statements", [1, 2, 3])
 def test_a_member_that_freezes_holds_nothing_that_others_need(pair: tuple[Member, Member], statements: int) -> None:
     frozen, other = pair
@@ -131,6 +132,7 @@ def test_positions_move_forward_only_unless_an_operator_sets_them(pair: tuple[Me
     assert [one.position for one in member.beat()] == [7, 30]
 
 
+@pytest.mark.slow
 def test_a_member_that_has_stepped_aside_is_still_a_member(pair: tuple[Member, Member]) -> None:
     """Earlier releases decide anew only when the tokens change, so stepping aside and coming back must both change them."""
 

@@ -54,6 +54,7 @@ async def call(held: Held, service: Service, verb: str, **options: Any) -> Any:
     return getattr(service.inbox, verb)(tx=held.tx, consumer="invoices", **options)
 
 
+@pytest.mark.slow
 async def test_the_row_commits_and_rolls_back_with_the_effect(opened: Opened, service: Service) -> None:
     held, look = opened
     id, insert = business()
@@ -68,6 +69,7 @@ async def test_the_row_commits_and_rolls_back_with_the_effect(opened: Opened, se
     assert [await call(held, service, "state", id=id) for id in ("m1", "m2")] == ["processed", "unseen"]
 
 
+@pytest.mark.slow
 async def test_another_body_is_a_conflict_and_the_transaction_goes_on(opened: Opened, service: Service) -> None:
     held, _ = opened
     assert await call(held, service, "add", id="m1", body=b'{"a":1,"b":2}')
@@ -78,6 +80,7 @@ async def test_another_body_is_a_conflict_and_the_transaction_goes_on(opened: Op
     await held.commit()
 
 
+@pytest.mark.slow
 async def test_a_copy_reads_the_first_result(opened: Opened, service: Service) -> None:
     held, _ = opened
     await call(held, service, "add", id="given", result=INVOICE)
@@ -110,6 +113,7 @@ def engine(url: str) -> Iterator[Engine]:
     made.dispose()
 
 
+@pytest.mark.slow
 def test_fifty_copies_at_once_have_one_effect_and_one_answer(engine: Engine, url: str, service: Service, look: Any) -> None:
     id, insert = business()
     together = threading.Barrier(50)

@@ -92,6 +92,7 @@ def test_a_function_that_rolls_back_cannot_commit_without_its_row(engine: Engine
         invoice("m1")
 
 
+@pytest.mark.slow
 async def test_a_result_that_a_duplicate_would_get_as_another_type_is_logged_once(
     engine: Engine, service: Service, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -127,6 +128,7 @@ def test_the_first_parameter_must_be_the_transaction(service: Service, function:
         service.inbox.once("invoices", begin=Session, id=str)(function)
 
 
+@pytest.mark.slow
 def test_celery_checks_the_arguments_without_the_transaction(engine: Engine, service: Service) -> None:
     from celery import Celery
 
@@ -140,6 +142,7 @@ def test_celery_checks_the_arguments_without_the_transaction(engine: Engine, ser
         invoice.delay()
 
 
+@pytest.mark.slow
 async def test_faststream_fills_the_parameters_after_the_transaction(engine: Engine, service: Service) -> None:
     from faststream import Header
     from faststream.rabbit import RabbitBroker, TestRabbitBroker
@@ -172,6 +175,7 @@ async def test_a_coroutine_reads_without_a_transaction(pg15_url: str, service: S
         await tx.close()
 
 
+@pytest.mark.slow
 def test_the_clock_of_the_test_kit_ends_a_rows_time(url: str, service: Service) -> None:
     answers = []
     with Harness(service, database=url) as h:

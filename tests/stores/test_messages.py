@@ -81,6 +81,7 @@ outbox_rows = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(outbox_rows)
 def test_every_event_comes_back(made: OutboxRow) -> None:
     (row,) = unpack(pack([made]))
@@ -159,6 +160,7 @@ def test_any_number_of_events_share_a_message(count: int) -> None:
 # Through every handle ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pg
 async def test_a_message_commits_with_the_state_and_nothing_is_stored(
     held: Held, log: Log, by_message: Service, look: Callable[[str], Any], pg15_url: str
@@ -184,6 +186,7 @@ async def test_a_message_commits_with_the_state_and_nothing_is_stored(
     assert (seen.business(id), seen.ids) == (1, [])
 
 
+@pytest.mark.slow
 @pg
 async def test_what_is_rolled_back_leaves_no_message(held: Held, log: Log, by_message: Service) -> None:
     added: list[str] = []
@@ -204,6 +207,7 @@ async def test_what_is_rolled_back_leaves_no_message(held: Held, log: Log, by_me
     assert log.ids == [added[1], added[3], added[4]]
 
 
+@pytest.mark.slow
 @pg
 async def test_what_needs_a_table_is_refused_before_any_sql(held: Held, log: Log, by_message: Service) -> None:
     later = datetime(2090, 1, 1, tzinfo=UTC)

@@ -20,6 +20,7 @@ def test_rows_are_found_by_the_beginning_of_their_names_on_postgresql(pg_databas
     check(open_store(pg_database, "public"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("locale", ["en-US", "en-u-ka-shifted", "en-u-kn", "cs-u-kr-latn-digit", "cy", "haw"])
 def test_rows_are_found_by_the_beginning_of_their_names_with_icu(postgresql_url, locale):
     options = f"template template0 locale_provider icu icu_locale '{locale}'"

@@ -17,6 +17,8 @@ from bothends.stores.connection import Connection
 from bothends.stores.schema import Migration, apply, migrations, status
 from bothends.stores.steps import Sql
 
+pytestmark = pytest.mark.slow
+
 OWN = {"meta"}
 """Has the version itself."""
 SAMPLES: dict[str, str] = {"inbox.state": "'k'"}

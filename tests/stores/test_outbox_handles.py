@@ -57,6 +57,7 @@ async def test_what_is_rolled_back_is_never_published(opened: Opened, service: S
     assert (look.ids, look.business(id)) == ([], 0)
 
 
+@pytest.mark.slow
 async def test_a_rollback_to_a_savepoint_takes_its_event_and_no_other(opened: Opened, service: Service) -> None:
     held, look = opened
     _, insert = business()
@@ -74,6 +75,7 @@ async def test_a_rollback_to_a_savepoint_takes_its_event_and_no_other(opened: Op
     assert look.ids == [first, inner[1], last]
 
 
+@pytest.mark.slow
 async def test_the_outer_rollback_takes_a_released_savepoint_along(opened: Opened, service: Service) -> None:
     held, look = opened
     id, insert = business()
@@ -87,6 +89,7 @@ async def test_the_outer_rollback_takes_a_released_savepoint_along(opened: Opene
     assert (look.ids, look.business(id)) == ([], 0)
 
 
+@pytest.mark.slow
 async def test_the_same_id_twice_is_a_typed_error_and_the_transaction_goes_on(opened: Opened, service: Service) -> None:
     held, look = opened
     id, insert = business()
@@ -104,6 +107,7 @@ async def test_the_same_id_twice_is_a_typed_error_and_the_transaction_goes_on(op
     assert (look.ids, look.business(id)) == (["mine"], 1)
 
 
+@pytest.mark.slow
 async def test_every_byte_comes_back(opened: Opened, service: Service) -> None:
     held, look = opened
     raw = bytes(range(256)) * 3_500  # 896,000 bytes
@@ -127,6 +131,7 @@ async def test_every_byte_comes_back(opened: Opened, service: Service) -> None:
     assert [unpack_headers(column) for column in look.column("headers")] == [headers, [], [], [], []]
 
 
+@pytest.mark.slow
 async def test_a_refused_event_leaves_the_transaction_as_it_was(opened: Opened, service: Service) -> None:
     held, look = opened
     id, insert = business()
@@ -151,6 +156,7 @@ async def test_a_refused_event_leaves_the_transaction_as_it_was(opened: Opened, 
     assert (look.ids, look.business(id)) == ([], 1)
 
 
+@pytest.mark.slow
 async def test_the_handle_of_the_other_kind_names_the_right_method(opened: Opened, service: Service) -> None:
     held, look = opened
     if isinstance(held, HeldAsync):
@@ -162,6 +168,7 @@ async def test_the_handle_of_the_other_kind_names_the_right_method(opened: Opene
     assert look.ids == []
 
 
+@pytest.mark.slow
 async def test_many_events_in_their_order_and_one_transaction(opened: Opened, service: Service) -> None:
     held, look = opened
     id, insert = business()
@@ -194,6 +201,7 @@ async def test_many_events_in_their_order_and_one_transaction(opened: Opened, se
     assert look.column("topic")[-1] == "elsewhere"
 
 
+@pytest.mark.slow
 async def test_more_than_one_statement_holds_and_none_at_all(opened: Opened, service: Service) -> None:
     held, look = opened
     _, insert = business()
@@ -205,6 +213,7 @@ async def test_more_than_one_statement_holds_and_none_at_all(opened: Opened, ser
     assert look.ids == ids
 
 
+@pytest.mark.slow
 async def test_of_many_one_that_is_wrong_leaves_nothing(opened: Opened, service: Service) -> None:
     held, look = opened
     id, insert = business()

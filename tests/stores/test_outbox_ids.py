@@ -87,6 +87,7 @@ def test_a_rolled_back_id_is_free(url: str, service: Service, look: Callable[[st
     assert look(url).ids == ["a"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["commit", "rollback"])
 def test_a_second_open_transaction_waits_for_the_first(
     url: str, service: Service, look: Callable[[str], Look], end: str
@@ -113,6 +114,7 @@ def test_a_second_open_transaction_waits_for_the_first(
             assert look(url).ids == ["a"]
 
 
+@pytest.mark.slow
 def test_one_of_many_threads_wins(url: str, service: Service, look: Callable[[str], Look]) -> None:
     start = threading.Barrier(6)
 
@@ -134,6 +136,7 @@ def set_sequence(connection: Connection, value: int) -> None:
     connection.execute("select setval('bothends.outbox_seq', %s)", [value])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["commit", "rollback"])
 def test_a_second_add_of_an_id_waits_for_the_first_across_the_border_of_two_children(
     own_url: str, service: Service, look: Callable[[str], Look], end: str
@@ -163,6 +166,7 @@ def test_a_second_add_of_an_id_waits_for_the_first_across_the_border_of_two_chil
         assert (seen.column("seq")[0] < CHILD) == (end == "commit")
 
 
+@pytest.mark.slow
 def test_the_previous_child_counts_when_it_is_committed(own_url: str, service: Service) -> None:
     with psycopg.connect(own_url) as connection:
         set_sequence(connection, CHILD - 2)
@@ -174,6 +178,7 @@ def test_the_previous_child_counts_when_it_is_committed(own_url: str, service: S
         add(service, connection, "b")
 
 
+@pytest.mark.slow
 def test_a_transaction_that_crosses_the_border_refuses_its_own_id(own_url: str, service: Service) -> None:
     with psycopg.connect(own_url) as connection:
         set_sequence(connection, CHILD - 2)
@@ -185,6 +190,7 @@ def test_a_transaction_that_crosses_the_border_refuses_its_own_id(own_url: str, 
             add(service, connection, "a")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("border", [False, True], ids=["one child", "two children"])
 @pytest.mark.parametrize("level", [IsolationLevel.REPEATABLE_READ, IsolationLevel.SERIALIZABLE])
 def test_with_an_old_snapshot_an_unseen_id_is_found(
@@ -206,6 +212,7 @@ def test_with_an_old_snapshot_an_unseen_id_is_found(
         assert look(own_url).ids == ["a", "b"]
 
 
+@pytest.mark.slow
 def test_a_prepared_transaction_holds_its_ids_across_the_border(own_url: str, service: Service) -> None:
     with (
         closing(psycopg.connect(own_url)) as first,
@@ -228,6 +235,7 @@ def test_a_prepared_transaction_holds_its_ids_across_the_border(own_url: str, se
         second.commit()
 
 
+@pytest.mark.slow
 def test_many_given_ids_need_no_locks(own_url: str, service: Service) -> None:
     with closing(psycopg.connect(own_url)) as connection:
         for n in range(300):

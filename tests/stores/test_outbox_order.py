@@ -124,6 +124,7 @@ connection.commit()
 """
 
 
+@pytest.mark.slow
 def test_a_delay_means_the_same_in_every_time_zone(url: str, service: Service, look: Callable[[str], Look]) -> None:
     for zone in ("Etc/GMT+1", "Asia/Shanghai"):
         source = f"{service.source}-{zone.replace('/', '').replace('+', '').lower()}"

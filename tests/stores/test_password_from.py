@@ -19,7 +19,7 @@ from tests.cli.every_command import run_every_command
 from tests.cli.test_processes import Running
 from tests.waiting import HANG_S, until
 
-pytestmark = pytest.mark.needs("postgresql")
+pytestmark = [pytest.mark.needs("postgresql"), pytest.mark.slow]
 VAULT = """
 import os
 from pathlib import Path

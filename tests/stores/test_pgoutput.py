@@ -120,6 +120,7 @@ def both(request: pytest.FixtureRequest) -> Iterator[Both]:
         made.writer.close()
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(batches=st.lists(st.lists(rows, min_size=1, max_size=4), min_size=1, max_size=3), limit=st.integers(1, 5))
 def test_a_row_of_the_log_is_the_row_of_the_table(both: Both, batches: list[list[dict[str, Any]]], limit: int) -> None:

@@ -13,6 +13,8 @@ from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, Steps, numbered
 from tests.conftest import fresh_database
 
+pytestmark = pytest.mark.slow
+
 FIELDS = "id, source, type, topic, key, body, time, version"
 EVENTS = "'id' || g, 's', 't', 'topic', decode(md5((g % 500)::text), 'hex'), 'b'::bytea, '', 1 from generate_series(1, 20000) g"
 

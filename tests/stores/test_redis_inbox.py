@@ -54,6 +54,7 @@ def run(request: pytest.FixtureRequest, client: redis.Redis, redis_url: str, top
     return partial(lambda function, **options: asyncio.run(awaited(function, **options)), id="m1")
 
 
+@pytest.mark.slow
 def test_fifty_copies_at_once_run_once(run: Run) -> None:
     runs = []
 

@@ -67,6 +67,7 @@ def test_a_prefetched_page_is_whole_after_other_statements(store: Store, connect
     assert executor.execute(Sql("select 8")).rows == [(8,)]
 
 
+@pytest.mark.slow
 def test_a_prefetched_page_that_nobody_wants_is_dropped(store: Store, connection: Connection) -> None:
     executor, _ = ask(store, connection)
     steps: Any = store.relay
@@ -106,6 +107,7 @@ def _patient(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     relay_rows._fetch_text.cache_clear()
 
 
+@pytest.mark.slow
 def test_a_relay_that_stands_still_does_not_pin_the_database(
     store: Store, connection: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:

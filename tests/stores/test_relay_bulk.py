@@ -10,6 +10,8 @@ from bothends.core.relay_rules import EVERY_LANE
 from bothends.core.snapshots import PostgresqlSnapshot
 from tests.stores.test_relay_cursor import reader, store, writers
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["reader", "store", "writers"]
 
 BULK = (

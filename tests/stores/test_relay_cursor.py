@@ -90,6 +90,7 @@ def test_a_lower_sequence_value_that_commits_later_is_late_not_lost(
     assert [body for _, _, body in reader.seen] == [b"early", b"late"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_random_interleavings_lose_repeat_and_reorder_nothing(
     store: Store, reader: Reader, writers: list[psycopg.Connection[Any]], seed: int
@@ -219,6 +220,7 @@ def test_the_newest_progress_of_each_lane_is_its_cursor(store: Store, reader: Re
     assert {found[n] for n in range(1, 63)} == {OutboxCursor(5, "10:10:")}
 
 
+@pytest.mark.slow
 def test_plans_use_the_indexes_on_a_table_that_was_never_analysed(store: Store, reader: Reader) -> None:
     """A page of a table with 200,000 rows touches a page's worth of it."""
     with psycopg.connect(store.url, autocommit=True) as connection:
@@ -240,6 +242,7 @@ def test_plans_use_the_indexes_on_a_table_that_was_never_analysed(store: Store, 
         assert 0 < _blocks(reader) - before < 1500
 
 
+@pytest.mark.slow
 def test_a_look_starts_no_parallel_workers_and_compiles_nothing(store: Store, reader: Reader) -> None:
     """The planner expects a share of the table where there are a few late rows or none: with a few hundred thousand rows each
     look took 20 ms, in which workers started that had nothing to do. Here such plans are made as cheap as can be."""

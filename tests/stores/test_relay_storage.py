@@ -15,6 +15,8 @@ from bothends.stores.postgresql.rotation import CHILD_ROWS, _is_done
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, run
 
+pytestmark = pytest.mark.slow
+
 INSERT = (
     "insert into bothends.outbox (id, source, type, topic, key, body, time) "
     "select %s || g, 's', 't', 'topic', 'k'::bytea, 'b'::bytea, '' from generate_series(1, 10) g"

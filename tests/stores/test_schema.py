@@ -25,6 +25,8 @@ from bothends.stores.steps import Sql, run
 from tests.stores.handles import path_of
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 pg = pytest.mark.needs("postgresql")
 TABLES = {
     "meta",

@@ -189,6 +189,7 @@ def test_a_commit_is_left_to_end_by_itself(desk):
     assert (desk.expire(), desk.names()) == (0, set())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("member_of", "superuser", "ended"),
     [
@@ -232,6 +233,7 @@ def test_a_login_that_is_switched_to_another_role_ends_its_own_sessions(desk):
     assert watcher.execute(Sql("select current_user")).rows == [(shared,)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("member_of", "lacks"),
     [
@@ -310,6 +312,7 @@ def test_a_lapse_does_not_wait_for_sqlites_file(sqlite_url):
         assert run(store.inbox.mark_lapses(marker, 1, alone=False), maintenance) is True
 
 
+@pytest.mark.slow
 @pytest.mark.needs("pgbouncer")
 @pytest.mark.parametrize("name", ["", "shop"])
 def test_behind_a_pooler_the_next_user_of_the_server_process_is_left_alone(desk, name, pooled):
@@ -445,6 +448,7 @@ def blocked(desk, statement, **options):
     return session
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("statement", "locked"),
     [

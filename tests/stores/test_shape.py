@@ -9,6 +9,8 @@ from bothends.stores import open_store, schema, schema_detection
 from bothends.stores.schema import Migration, apply, migrations, need
 from bothends.stores.steps import run
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(params=["sqlite", pytest.param("pg_database", marks=pytest.mark.needs("postgresql"))])
 def store(request, tmp_path):

@@ -52,6 +52,7 @@ def application(desk, tmp_path, monkeypatch):
         yield made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize(("seconds", "count"), [(1.0, 12), (0.125, 50)])
 async def test_the_application_writes_between_handlers(desk, application, seconds, count, is_async):

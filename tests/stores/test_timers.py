@@ -103,6 +103,7 @@ def bench(request, service):
         yield made
 
 
+@pytest.mark.slow
 async def test_each_handle_sets_moves_and_cancels_in_its_transaction(opened, service):  # noqa: F811
     held, _ = opened
     suffix = "_async" if isinstance(held, HeldAsync) else ""
@@ -150,6 +151,7 @@ def test_a_fired_event_is_the_row_that_add_writes_with_the_time_when_it_was_due(
     assert round((done.due_at - datetime.fromisoformat(bench.fired("time")[1])) / HOUR) == 3  # the clock has moved it back
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("calls", "hours"),
     [
@@ -237,6 +239,7 @@ async def test_a_forgotten_await_is_no_answer_and_no_commit(sqlite_url, service)
     await engine.dispose()
 
 
+@pytest.mark.slow
 def test_batches_are_bounded_and_in_the_order_of_due_times(bench):
     count = BATCH_MAX + 20
     begin = datetime(2090, 1, 1, tzinfo=UTC)
@@ -246,6 +249,7 @@ def test_batches_are_bounded_and_in_the_order_of_due_times(bench):
     assert bench.fired() == ids[::-1]
 
 
+@pytest.mark.slow
 def test_a_batch_of_large_events_ends_at_its_bytes(bench):
     for number in range(12):
         bench.set(b"x" * 850_000, str(number), after=NOW, type="large")
@@ -348,6 +352,7 @@ def test_a_strict_timer_follows_the_open_transaction_of_its_key_and_others_pass(
     assert bench.fired() == [added, other.id, timer.id]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("granted", ["before the migration", "after it"])
 def test_a_role_that_may_add_may_set_and_cancel(pg_database, service, granted):
     role = f"role {uuid.uuid4().hex}"

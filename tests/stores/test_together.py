@@ -134,6 +134,7 @@ class CuttingNetwork(Network):
         return not self.is_cut.is_set()
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 @pytest.mark.parametrize("opened", ["postgresql"], indirect=True)
 def test_a_transaction_whose_client_goes_silent_within_a_round_ends_at_its_timeout(opened: Opened, pg_database: str) -> None:

@@ -36,6 +36,8 @@ from bothends.telemetry import logs, traces
 from bothends.testing import Harness
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 TRACE = "0af7651916cd43dd8448eb211c80319c"
 PARENT = f"00-{TRACE}-b7ad6b7169203331-01"
 OTHER = f"00-{'1' * 32}-b7ad6b7169203331-01"

@@ -97,6 +97,7 @@ def test_handlers_and_their_companions_may_name_unimported_types() -> None:
     assert seen == [5, "refused"], errors
 
 
+@pytest.mark.slow
 def test_unimported_types_hide_no_wrong_signature() -> None:
     def one(event: Unimported) -> None: ...
     def two(key: str, other: Unimported) -> None: ...
@@ -156,6 +157,7 @@ def test_other_mistakes_are_seen_through_an_alias() -> None:
     consumer.handle(Placed)(endless)
 
 
+@pytest.mark.slow
 def test_a_stand_in_may_name_unimported_types() -> None:
     class Mailer:
         def send(self, order: Unimported) -> None: ...
@@ -204,6 +206,7 @@ class Boxed:
 type PlacedAlias = Placed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "sent",
     [AsStruct(LaterStruct(1)), AsModel(item=LaterModel(cents=1)), Box[int](1), Boxed(Box(Line(1)))],
@@ -244,6 +247,7 @@ class BrokenAlias:
     price: Unreadable | None = None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cls", [BrokenDataclass, BrokenStruct, BrokenModel, BrokenAlias])
 def test_a_field_of_an_unimported_type_is_a_config_error(cls: Any) -> None:
     advice = "names Unimported, which is not defined at run time; import it outside"

@@ -15,6 +15,8 @@ import pytest
 from bothends.testing.clients import replace_connect, watched
 from bothends.testing.guard import OutsideRefused, SideEffectGuardForTests
 
+pytestmark = pytest.mark.slow
+
 
 def test_a_copy_of_connect_made_while_it_was_replaced_is_replaced_as_well(monkeypatch: pytest.MonkeyPatch) -> None:
     def saying(text: str) -> Any:

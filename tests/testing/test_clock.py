@@ -6,6 +6,8 @@ from bothends.stores.steps import Sql, run
 from bothends.testing.clock import retry_now, table
 from bothends.testing.databases import HarnessDatabase
 
+pytestmark = pytest.mark.slow
+
 
 def block(database: HarnessDatabase, key: bytes, state: str, in_s: float) -> None:
     """A blocked key whose next attempt is due ``in_s`` seconds from now."""

@@ -12,6 +12,8 @@ from bothends import Retry, Service, event
 from bothends.testing import Harness, Scenario
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 
 @event("order.placed", key="order", topic="orders")
 @dataclasses.dataclass

@@ -16,6 +16,8 @@ from bothends.testing.databases import HarnessDatabase, memory_url
 from tests.testing import shops
 from tests.testing.shops import OrderPlaced, Shop, StockUpdated
 
+pytestmark = pytest.mark.slow
+
 
 def stocked(harness: Harness, service: Service | None = None) -> None:
     """The table, with 10 units."""

@@ -21,6 +21,8 @@ from bothends.testing import Harness
 from bothends.testing.databases import HarnessDatabase
 from tests.testing.shops import OrderPlaced
 
+pytestmark = pytest.mark.slow
+
 
 def test_the_public_names() -> None:
     assert sorted(set(bothends.testing.__all__) - set(bothends.explorer.__all__)) == [  # those were here once

@@ -23,6 +23,8 @@ from tests.testing.shops import OrderPlaced
 from tests.testing.test_real_world import Bank, settle
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def web():

@@ -115,6 +115,7 @@ def test_each_dead_run_of_a_job_gets_its_call() -> None:
         assert h.published(Rejected) == [Rejected("job", "not_covered")] * 2
 
 
+@pytest.mark.slow
 def test_the_explorer_finds_no_fault_that_repeats_or_loses_the_call() -> None:
     def rejected(ready: Ready, ctx: Context[sqlite3.Connection], failure: HandlerFailure) -> None:
         ctx.connection.execute("insert into rejections values (?)", (ready.parcel,))
@@ -124,6 +125,7 @@ def test_the_explorer_finds_no_fault_that_repeats_or_loses_the_call() -> None:
     assert (report.ok, report.complete) == (True, True), str(report)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("function", "said"),
     [(lambda ready: mailer.send(ready.parcel), "send"), (lambda ready: {}["sender"], "on_dead function fails")],

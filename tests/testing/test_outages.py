@@ -9,6 +9,8 @@ from bothends import Limit, Retry, RetryAfter, Service, Unavailable, event
 from bothends.explorer import explore
 from bothends.testing import Harness
 
+pytestmark = pytest.mark.slow
+
 
 @event("parcel.packed", key="parcel", topic="parcels")
 @dataclass(frozen=True)

@@ -20,6 +20,8 @@ from tests.testing.background import connecting, library_thread
 from tests.testing.shops import OrderPlaced
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 
 class Counting(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"

@@ -51,6 +51,7 @@ def dead_letters_after(shop):
         return [letter.error for letter in harness.dead]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", ACTIONS)
 def test_only_the_handler_of_a_replayable_consumer_is_refused(action):
     shop = Service("shop")

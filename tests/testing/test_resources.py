@@ -60,6 +60,7 @@ def payments() -> Service:
     return service
 
 
+@pytest.mark.slow
 async def test_a_harness_with_resources_does_not_enter_the_lifespan() -> None:
     service, gateway = payments(), Gateway()
     async with Harness(service, resources={"payments": gateway}) as h:

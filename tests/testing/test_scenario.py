@@ -14,6 +14,8 @@ from bothends.testing import Scenario
 from bothends.testing.callers import RefusingRequestCaller, asking_through
 from tests.testing.shops import OrderPlaced, StockUpdated
 
+pytestmark = pytest.mark.slow
+
 COSTS = {"card": 2, "warehouse": 3, "mail": 25, "ledger": 4}
 ONE, TWO = OrderPlaced("1001", units=2), OrderPlaced("1002", units=1)
 

@@ -5,6 +5,8 @@ import pytest
 from bothends.testing import databases
 from bothends.testing.databases import HarnessDatabase, difference
 
+pytestmark = pytest.mark.slow
+
 
 def test_our_own_tables_are_not_compared(database: HarnessDatabase) -> None:
     assert database.snapshot() == {}

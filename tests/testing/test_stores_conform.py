@@ -60,6 +60,7 @@ class OnSqlite(StoreConformance):
     relay_lease = "boot_until"
 
 
+@pytest.mark.slow
 class TestMemory(OnSqlite):
     @pytest.fixture
     def store(self, memory: Store) -> Store:
@@ -87,6 +88,7 @@ class TestPostgresql15(OnPostgresql):
         return postgresql15
 
 
+@pytest.mark.slow
 class TestPostgresql18(OnPostgresql):
     @pytest.fixture
     def store(self, postgresql18: Store) -> Store:

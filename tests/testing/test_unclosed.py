@@ -8,6 +8,8 @@ import pytest
 
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 SERVICE = """
 import asyncio, contextlib, gc, multiprocessing, threading
 from dataclasses import dataclass

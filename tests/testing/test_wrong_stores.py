@@ -21,6 +21,8 @@ from bothends.testing.conformance.bench import StoreConformanceBase
 from tests.conftest import fresh_database
 from tests.testing.test_stores_conform import OnPostgresql as Suite
 
+pytestmark = pytest.mark.slow
+
 Test = Callable[..., None]
 
 

@@ -13,6 +13,8 @@ import pytest
 
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 PROGRAMS = ROOT / "tests" / "programs"
 WRONG = "must_not_type_check.py"

@@ -40,6 +40,7 @@ DISGUISES = [
 ]
 
 
+@pytest.mark.slow
 @one_store
 def test_a_stranger_gets_nothing_from_any_route(shop: Shop) -> None:
     before, routes = shop.tables(), [route for route in shop.dashboard.router.routes if route.path not in OPEN]
@@ -59,6 +60,7 @@ def test_a_stranger_gets_nothing_from_any_route(shop: Shop) -> None:
     assert shop.tables() == before
 
 
+@pytest.mark.slow
 @one_store
 def test_a_viewer_sees_every_page_without_its_forms_and_changes_nothing(shop: Shop) -> None:
     before = shop.tables()
@@ -69,6 +71,7 @@ def test_a_viewer_sees_every_page_without_its_forms_and_changes_nothing(shop: Sh
     assert shop.tables() == before
 
 
+@pytest.mark.slow
 @one_store
 def test_no_other_site_and_no_link_can_make_an_operator_act(shop: Shop) -> None:
     before, client = shop.tables(), shop.client(None)
@@ -92,6 +95,7 @@ def test_no_other_site_and_no_link_can_make_an_operator_act(shop: Shop) -> None:
     assert client.post("/consumer/pause", data={"consumer": STOCK}, headers={"origin": "http://testserver"}).status_code == 303
 
 
+@pytest.mark.slow
 @one_store
 def test_a_session_ends_with_its_time_and_with_its_token(shop: Shop) -> None:
     client = shop.client(None)
@@ -107,6 +111,7 @@ def test_a_session_ends_with_its_time_and_with_its_token(shop: Shop) -> None:
     assert "Secure" in client.post("https://testserver/login", data={"token": VIEWER}).headers["set-cookie"]
 
 
+@pytest.mark.slow
 @one_store
 def test_no_form_leads_to_another_host(shop: Shop) -> None:
     for target in ("//evil.test", "https://evil.test", "/\\evil.test", "/\t/evil.test"):
@@ -126,6 +131,7 @@ def test_wrong_tokens_are_refused_and_not_repeated(setting: str) -> None:
     assert "0123" not in str(error.value)
 
 
+@pytest.mark.slow
 @one_store
 def test_the_dashboard_starts_only_with_a_login_and_never_shows_its_tokens(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(ConfigError, match="no login"):
@@ -149,6 +155,7 @@ async def _login_async(request: Any) -> Any:
     return _login(request)
 
 
+@pytest.mark.slow
 @one_store
 @pytest.mark.parametrize(("host", "login"), [(FastAPI, _login), (Starlette, _login_async), (None, _login)])
 def test_mounted_it_uses_the_hosts_login_and_stays_below_its_path(

@@ -54,6 +54,7 @@ def test_inherited_fields_of_answers_mean_the_same_in_their_module():
             assert not isinstance(text, ForwardRef) or eval(text.__forward_arg__, names) == meant[field], (answer, field)
 
 
+@pytest.mark.slow
 def test_every_view_answers_as_the_openapi_document_says(shop: Shop) -> None:
     OpenAPI.model_validate(shop.client().get("/api/openapi.json").json())
     for route in VIEWS:
@@ -64,6 +65,7 @@ def test_every_view_answers_as_the_openapi_document_says(shop: Shop) -> None:
     assert "bothends_dead_letters{" in shop.client().get("/metrics").text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("route", [one for one in ROUTES if (one.method, one.format) == ("POST", "json")], ids=lambda r: r.path)
 def test_every_act_names_its_operator_and_a_second_press_changes_nothing(shop: Shop, route: DashboardRoute) -> None:
     client = shop.client()
@@ -104,6 +106,7 @@ def test_what_runs_is_on_its_page_and_a_long_run_on_the_first(shop: Shop) -> Non
     assert ([one["key"] for one in answer["runs"]], answer["count"]) == (["k7"], 2)
 
 
+@pytest.mark.slow
 def test_a_page_from_before_a_discard_does_not_redrive(shop: Shop) -> None:
     client = shop.client()
     version = client.get(LETTER).json()["version"]
@@ -112,6 +115,7 @@ def test_a_page_from_before_a_discard_does_not_redrive(shop: Shop) -> None:
     assert shop.shelf.letter_state(1) == "discarded"
 
 
+@pytest.mark.slow
 def test_a_job_takes_what_was_seen_and_outlives_the_dashboard(shop: Shop) -> None:
     client, shelf = shop.client(), shop.shelf
     plan = client.get("/api/redrive", params=CAUSE).json()
@@ -139,6 +143,7 @@ async def test_a_real_worker_is_listed_and_handles_the_edited_message(new_shop: 
     assert shop.handled == [OrderCreated("k1", "b")]
 
 
+@pytest.mark.slow
 def test_no_value_of_any_field_makes_the_server_fail(shop: Shop) -> None:
     with shop.client() as client:
         for route in (route for route in ROUTES if route.format == "json"):
@@ -158,6 +163,7 @@ def test_no_value_of_any_field_makes_the_server_fail(shop: Shop) -> None:
         assert [client.get(f"/jobs/inventory/{id_}").status_code for id_ in ("x", 2**63, 2**63 - 1)] == [400, 400, 404]
 
 
+@pytest.mark.slow
 @one_store
 @pytest.mark.parametrize(
     ("body", "format", "shown", "editable"),
@@ -181,6 +187,7 @@ def test_each_body_is_shown_truly_on_a_small_page(new_shop: Shop, body: bytes, f
     assert client.post(f"{LETTER}/edit", json={"body": "{}"}).status_code == (200 if editable else 409)
 
 
+@pytest.mark.slow
 def test_personal_data_is_on_no_route_and_survives_an_edit(shop: Shop) -> None:
     shop.service.redact = ["email", re.compile(r"eve@\S+")]
     for table in ("dead_letters", "parked", "held"):
@@ -197,6 +204,7 @@ def test_personal_data_is_on_no_route_and_survives_an_edit(shop: Shop) -> None:
     assert bytes(shop.shelf.one("select body from {s}.dead_letters where id = 1")) == BODY.replace(b'"a"', b'"b"')
 
 
+@pytest.mark.slow
 @one_store
 def test_the_export_has_no_formula_and_a_runbook_is_no_script(shop: Shop) -> None:
     shop.shelf.sql("update {s}.dead_letters set error = '=1+1', type = ' @x', owner = 'a;-1'")
@@ -206,6 +214,7 @@ def test_the_export_has_no_formula_and_a_runbook_is_no_script(shop: Shop) -> Non
     assert "<b>javascript:" in shop.client().get("/").text
 
 
+@pytest.mark.slow
 def test_a_caused_event_is_found_after_it_has_left_the_outbox(shop: Shop) -> None:
     caused = derived_id("orders", "first", STOCK, 0)
     shop.shelf.inbox("first", "p")
@@ -213,6 +222,7 @@ def test_a_caused_event_is_found_after_it_has_left_the_outbox(shop: Shop) -> Non
     assert f'<b>Caused</b> <a href="/message?q={caused}">' in shop.client().get("/message?q=first").text
 
 
+@pytest.mark.slow
 def test_lists_come_in_pages(shop: Shop) -> None:
     client = shop.client()
     first = client.get("/api/dead-letters", params={**CAUSE, "limit": 1}).json()
@@ -224,6 +234,7 @@ def test_lists_come_in_pages(shop: Shop) -> None:
     assert [row["by"] for row in first["audit"] + second["audit"]] == ["anna", "bob"]
 
 
+@pytest.mark.slow
 def test_messages_of_another_application_in_the_database_are_out_of_reach(shop: Shop) -> None:
     number = shop.letter("secret", b"k1", consumer="payroll.wages")
     shop.values |= {"id": number, "ids": [number], "consumer": "payroll.wages", "q": "secret", "event_ids": ["secret"]}
@@ -237,6 +248,7 @@ def test_messages_of_another_application_in_the_database_are_out_of_reach(shop: 
     assert {"m1", "p1", "h1", "secret"} - found == {"secret"}
 
 
+@pytest.mark.slow
 @one_store
 def test_pages_of_an_application_that_has_never_run(new_shop: Shop) -> None:
     assert "All is well" in new_shop.client().get("/").text
@@ -244,6 +256,7 @@ def test_pages_of_an_application_that_has_never_run(new_shop: Shop) -> None:
     assert "has kept no published events" in new_shop.client().get("/api/resend?all_consumers=true").text
 
 
+@pytest.mark.slow
 @one_store
 def test_a_database_that_is_away_never_looks_like_all_is_well(shop: Shop, monkeypatch: pytest.MonkeyPatch, nobody: str) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", f"postgresql://me:hunter2@{nobody}/shop")
@@ -268,6 +281,7 @@ def test_a_database_that_is_away_never_looks_like_all_is_well(shop: Shop, monkey
     assert (client.get(LETTER).status_code, client.get("/livez").status_code) == (503, 200)
 
 
+@pytest.mark.slow
 @one_store
 def test_a_broker_that_comes_back_is_seen_again(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     def silent(*_: object) -> None:
@@ -280,6 +294,7 @@ def test_a_broker_that_comes_back_is_seen_again(shop: Shop, monkeypatch: pytest.
     assert shop.client().get("/api/status").json()["totals"]["lag"] == 0
 
 
+@pytest.mark.slow
 @on_postgresql
 def test_lost_connections_are_replaced(shop: Shop) -> None:
     assert shop.client().get(LETTER).status_code == 200
@@ -290,6 +305,7 @@ def test_lost_connections_are_replaced(shop: Shop) -> None:
     assert shop.client().get(LETTER).status_code == 200
 
 
+@pytest.mark.slow
 @on_postgresql
 def test_a_query_that_hangs_is_ended(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backend, "QUERY_S", 0.1)
@@ -299,6 +315,7 @@ def test_a_query_that_hangs_is_ended(shop: Shop, monkeypatch: pytest.MonkeyPatch
     assert "cannot be read" in shop.client().get("/").text
 
 
+@pytest.mark.slow
 @one_store
 def test_visitors_share_one_reading_until_an_act(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     readings, read, client = [], status.read, shop.client()
@@ -310,6 +327,7 @@ def test_visitors_share_one_reading_until_an_act(shop: Shop, monkeypatch: pytest
     assert len(readings) == 2
 
 
+@pytest.mark.slow
 @one_store
 def test_the_first_page_says_when_a_limit_is_reached(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     read, now_s = status.read, 0
@@ -345,6 +363,7 @@ def test_the_users_frames_come_first() -> None:
     ]
 
 
+@pytest.mark.slow
 @one_store
 def test_the_plan_of_a_redrive_leaves_out_what_its_job_would_refuse(shop: Shop) -> None:
     cause = CAUSE | {"fingerprint": "unknown"}
@@ -377,6 +396,7 @@ def test_the_export_steers_no_terminal_and_keeps_lines_and_keys(shop: Shop) -> N
     assert parse(row["key"]) == STEERING.encode()
 
 
+@pytest.mark.slow
 @one_store
 def test_a_page_shows_the_characters_that_would_reorder_it_but_a_form_keeps_them(shop: Shop) -> None:
     body = '{"order_id": "\u202e1", "sku": "a"}'
@@ -388,6 +408,7 @@ def test_a_page_shows_the_characters_that_would_reorder_it_but_a_form_keeps_them
     assert "\u202e1" in shop.client().get("/dead-letters/inventory/1/edit").text.partition("<textarea")[2]
 
 
+@pytest.mark.slow
 def test_the_page_of_a_dead_letter_takes_no_own_reason_for_a_resend_and_no_expiry_for_success(new_shop: Shop) -> None:
     client, number = new_shop.client(), new_shop.letter("m1", b"k1", reason="late")
     page = f"/dead-letters/inventory/{number}"

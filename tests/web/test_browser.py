@@ -22,7 +22,7 @@ from tests.waiting import HANG_S
 from tests.web.conftest import one_store
 from tests.web.shop import EVIL, OPERATOR, SHOP_ROUTES, STOCK, Shop, served
 
-pytestmark = [one_store, pytest.mark.needs("chromium")]
+pytestmark = [one_store, pytest.mark.needs("chromium"), pytest.mark.slow]
 expect.set_options(timeout=HANG_S * 1000)
 PAGES = [route for route in SHOP_ROUTES if route.template]
 DESKTOP, PHONE = {"width": 1280, "height": 800}, {"width": 375, "height": 740}

@@ -8,6 +8,8 @@ from tests.web.test_browser import browsing, look
 from tests.web.test_menu import ALL, OPTIONAL, Deploy, add_timer
 from tests.web.test_menu import deploy as deploy
 
+pytestmark = pytest.mark.slow
+
 
 @one_store
 @pytest.mark.needs("chromium")

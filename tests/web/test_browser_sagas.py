@@ -7,6 +7,8 @@ from tests.web.test_browser import browsing, look, press
 from tests.web.test_sagas import MARKUP
 from tests.web.test_sagas import travel as travel
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.needs("chromium")
 @pytest.mark.parametrize("world", ["sqlite"], indirect=True)

@@ -2,9 +2,13 @@
 
 import json
 
+import pytest
+
 from tests.admin.celery_letters import CALL, add_call, add_letter
 from tests.web.conftest import one_store
 from tests.web.shop import EVIL, OPERATOR
+
+pytestmark = pytest.mark.slow
 
 
 def request(shop, path, **options):

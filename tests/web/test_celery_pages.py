@@ -9,7 +9,7 @@ from tests.web.conftest import one_store
 from tests.web.shop import EVIL, Shop
 from tests.web.test_browser import DESKTOP, FLAWS, PHONE, browsing
 
-pytestmark = one_store
+pytestmark = [one_store, pytest.mark.slow]
 PAGE = "/consumer?consumer=inventory.celery"
 DAY_S = 86_400
 

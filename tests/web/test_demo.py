@@ -5,6 +5,8 @@ import pytest
 from tests.docs.pages import ROOT
 from tests.docs.pictures import demo, mend
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.needs("chromium")
 def test_an_operator_mends_the_demo_and_the_docs_show_each_page() -> None:

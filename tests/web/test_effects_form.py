@@ -1,6 +1,10 @@
 """The form for an outside call whose outcome is unknown."""
 
+import pytest
+
 from tests.web.shop import Shop
+
+pytestmark = pytest.mark.slow
 
 LETTER = "/dead-letters/inventory/4"
 

@@ -22,6 +22,8 @@ from tests.web.conftest import one_store
 from tests.web.shop import OrderCreated, Shop
 from tests.web.test_sagas import travel as travel
 
+pytestmark = pytest.mark.slow
+
 OPTIONAL = {"/scheduled", "/sagas", "/missing", "/limits", "/outbox"}
 OF_CONSUMERS = {"/running", "/causes", "/keys", "/consumers"}
 ALL = {"/", "/audit", "/settings", "/api"} | OPTIONAL | OF_CONSUMERS

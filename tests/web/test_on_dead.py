@@ -11,6 +11,8 @@ from bothends.core.on_dead import history_with_report
 from tests.web.conftest import one_store
 from tests.web.shop import EVIL, Shop
 
+pytestmark = pytest.mark.slow
+
 HISTORY = json.dumps([{"at": "2026-01-01T00:00:00Z", "attempt": 5, "error": "no"}])
 
 

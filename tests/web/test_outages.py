@@ -1,11 +1,13 @@
 """The dashboard says that messages wait for an outage to end."""
 
+import pytest
+
 from bothends.stores.outages import outage_rows
 from bothends.stores.outages.circuit import CircuitBreakerRecord, CircuitState
 from tests.web.conftest import one_store
 from tests.web.shop import STOCK
 
-pytestmark = one_store
+pytestmark = [one_store, pytest.mark.slow]
 
 
 def test_a_consumer_whose_messages_wait_for_an_outage_does_not_keep_up(shop):

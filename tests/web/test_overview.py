@@ -10,7 +10,7 @@ from bothends.web.dashboard import Dashboard
 from tests.web.conftest import one_store
 from tests.web.shop import STOCK, Shop
 
-pytestmark = one_store
+pytestmark = [one_store, pytest.mark.slow]
 HEALTHY = [f"inventory.c{number:02}" for number in range(30)]
 _ROW = re.compile(r'<tr><td><a href="/consumer\?[^"]*">([^<]*)</a>.*?<span class="badge (\w+)">([^<]*)<')
 

@@ -1,7 +1,11 @@
 """The dashboard groups retrying messages, and retries a group once."""
 
+import pytest
+
 from tests.web.conftest import one_store
 from tests.web.shop import STOCK, VIEWER, Shop
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_form_that_is_sent_twice_uses_one_attempt(shop: Shop) -> None:

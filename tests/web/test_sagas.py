@@ -17,6 +17,8 @@ from tests.waiting import HANG_S
 from tests.web.shop import OPERATOR
 from tests.web.test_api import as_documented
 
+pytestmark = pytest.mark.slow
+
 MARKUP = "<img src=x>&#"
 
 

@@ -12,6 +12,8 @@ from tests.waiting import HANG_S
 from tests.web.conftest import one_store
 from tests.web.shop import Shop
 
+pytestmark = pytest.mark.slow
+
 NOON_S = 4_000_000_000.123456
 _IDS = itertools.count()
 

@@ -8,7 +8,7 @@ from bothends.core.error_texts import traceback_of
 from tests.web.conftest import one_store
 from tests.web.shop import CAUSE, Shop
 
-pytestmark = one_store
+pytestmark = [one_store, pytest.mark.slow]
 LETTER = "/dead-letters/inventory/1"
 
 

@@ -9,7 +9,7 @@ from tests.acceptance.aged import AgedServer
 from tests.acceptance.aging import shop
 from tests.releases.listed import BY_VERSION, RELEASES
 
-pytestmark = pytest.mark.needs("postgresql")
+pytestmark = [pytest.mark.needs("postgresql"), pytest.mark.slow]
 
 OLD = [f"old-{number}" for number in range(20)]
 EARLY = BY_VERSION["0.2.0"]

@@ -5,7 +5,7 @@ import pytest
 from bothends import DuplicateEventId
 from tests.releases.listed import BY_VERSION
 
-pytestmark = [pytest.mark.needs("postgresql"), pytest.mark.parametrize("broker", ["postgresql"])]
+pytestmark = [pytest.mark.needs("postgresql"), pytest.mark.parametrize("broker", ["postgresql"]), pytest.mark.slow]
 
 
 def has_body(site, name):

@@ -7,7 +7,7 @@ from tests.acceptance.aged import AgedServer
 from tests.acceptance.aging import shop
 from tests.waiting import until
 
-pytestmark = pytest.mark.needs("postgresql")
+pytestmark = [pytest.mark.needs("postgresql"), pytest.mark.slow]
 
 
 def subscribe(site, ids_ahead):

@@ -84,6 +84,7 @@ def sent(outbox: Outbox, db: sqlite3.Connection, body: bytes, **options: Any) ->
     )[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("url", "fits", "body", "said"),
     [
@@ -121,6 +122,7 @@ def test_service_bus_limits_the_headers_alone(db: sqlite3.Connection) -> None:
         outbox.add(db, b"", type="t", headers=[("h", b"x" * 30_000)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unit", [b"x", b"\xff", b"\x01", b" ", "ä".encode(), "\uffff".encode()])
 @pytest.mark.parametrize("options", [{}, LARGEST | {"headers": [(f'"{n}', b'"' * 500) for n in range(64)]}], ids=["few", "all"])
 def test_sns_takes_the_largest_event_that_add_takes(db: sqlite3.Connection, unit: bytes, options: dict[str, Any]) -> None:
@@ -129,6 +131,7 @@ def test_sns_takes_the_largest_event_that_add_takes(db: sqlite3.Connection, unit
     assert 0.97 * BYTES_MAX < encode(sent(outbox, db, body, **options)).size <= BYTES_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unit", [b"x", b"\xff", b'"'])
 @pytest.mark.parametrize("count", [1, 64])
 @pytest.mark.parametrize(
@@ -195,6 +198,7 @@ def test_an_option_that_is_no_number_is_named(db: sqlite3.Connection) -> None:
         Service("shop", broker=f"{BUS}?message_bytes=1MB").outbox.add(db, b"x" * 300_000, type="t")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("large", [Fill(emit=300_000), Fill(reply=300_000)], ids=["emit", "reply"])
 def test_handlers_and_callers_meet_the_brokers_limit_on_size(large: Fill) -> None:
     shop = Service("shop", broker=SQS, replies="shop.replies")

@@ -107,6 +107,7 @@ class TestColumns:
         assert unpack_headers(pack_headers(headers)) == headers
 
 
+@pytest.mark.slow
 @given(
     id=TEXT,
     source=TEXT,
@@ -222,6 +223,7 @@ class TestReadingBinary:
         with pytest.raises(Undecodable, match=r"'0\.3' is not supported"):
             from_record(record([("ce_specversion", b"0.3"), *MINIMAL[1:]]))
 
+    @pytest.mark.slow
     @given(st.lists(st.tuples(st.text(max_size=20), st.binary(max_size=20))), st.none() | st.binary())
     def test_no_header_stops_a_consumer(self, headers: list[tuple[str, bytes]], value: bytes | None) -> None:
         own = [h for h in headers if not h[0].lower().startswith("ce_") and h[0].lower() != "content-type"]

@@ -46,6 +46,7 @@ def read_by_us(message: kafka.KafkaMessage) -> Any:
     return from_record(Record(RecordPosition("t", 0, 0), key, message.value, list(message.headers.items()), 0))
 
 
+@pytest.mark.slow
 @given(
     data=st.dictionaries(st.text(st.characters(codec="utf-8")), st.integers(-(2**63), 2**63 - 1) | TEXT | st.none()),
     id=TEXT,
@@ -96,6 +97,7 @@ def test_the_sdk_reads_other_bodies(body: bytes, content_type: str) -> None:
     assert (data.encode() if isinstance(data, str) else data) == body
 
 
+@pytest.mark.slow
 @given(
     data=st.dictionaries(TEXT, st.integers(-(2**63), 2**63 - 1) | TEXT | st.booleans() | st.none()),
     id=TEXT,

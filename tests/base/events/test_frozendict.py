@@ -49,6 +49,7 @@ def add():
         yield add
 
 
+@pytest.mark.slow
 def test_as_event_data_and_options_it_gives_the_dicts_row(add) -> None:
     def rows(kind: Any) -> list[Any]:
         data, options = kind(b=[kind(c=1)], a=2), kind(type="frozen.bare", key="k")
@@ -81,6 +82,7 @@ def test_a_declared_frozendict_arrives_as_one(sent: Any) -> None:
     assert "frozendict({'a': 1.5})" in repr(seen)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sent", "problem"),
     [

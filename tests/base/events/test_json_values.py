@@ -534,6 +534,7 @@ def test_annotations_that_cannot_be_resolved_are_a_configuration_error() -> None
         encode(Lost(1))
 
 
+@pytest.mark.slow
 @given(
     st.text(),
     st.integers(-(2**63), 2**64 - 1),

@@ -98,6 +98,7 @@ def test_an_unknown_name_is_an_attribute_error() -> None:
         _ = bothends.Evnet
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "statement",
     ["import bothends", "from bothends import *", "from bothends import Service; Service('a').consumer('b')"],
@@ -112,6 +113,7 @@ def test_importing_needs_no_extra(statement: str) -> None:
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.slow
 def test_no_module_is_named_like_a_public_function() -> None:
     functions = {"event", "context", "async_context", "case", "explicit_begin"}
     modules = {module.name.rpartition(".")[2] for module in pkgutil.walk_packages(bothends.__path__, "bothends.")}

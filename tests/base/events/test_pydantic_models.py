@@ -175,6 +175,7 @@ def test_a_validator_that_raises_anything_ends_as_undecodable() -> None:
         decode(b'{"a":1}', describe(Picky))
 
 
+@pytest.mark.slow
 @given(
     st.integers(-(2**63), 2**63 - 1),
     st.floats(allow_nan=False, allow_infinity=False),

@@ -38,6 +38,7 @@ def database(request: pytest.FixtureRequest) -> Any:
     return request.getfixturevalue("pg_database") if request.param == "postgresql" else None
 
 
+@pytest.mark.slow
 def test_a_reply_and_its_stored_copy(database: Any) -> None:
     shop = Service("shop", replies="shop.replies")
     shop.consumer("tokens").handle(Make)(lambda make, ctx: ctx.reply(Model(token=TOKEN)))
@@ -47,6 +48,7 @@ def test_a_reply_and_its_stored_copy(database: Any) -> None:
     assert replies == [(b'{"token":"abcd1234"}', b'{"/token":"text"}')] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("writer", "reader", "token", "is_async"),
     [(Model, Plain, TOKEN, False), (Plain, Model, TOKEN, True), (Model, Plain | None, b"\xff\xfb", False)],

@@ -77,6 +77,7 @@ def restarted(desk: Desk, cls: Any, url: str, handler: Any = None, **options: An
     return seen
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", CODECS)
 def test_confluent_reads_ours_and_we_read_confluents(codec: str, sqlite: Rig, registry_url: str, topic: str) -> None:
     cls, client = paid(codec, topic), SchemaRegistryClient({"url": registry_url, "timeout": HANG_S})
@@ -119,6 +120,7 @@ def test_a_schema_in_a_senders_header_is_not_used(desk: Desk, registry_url: str,
     assert seen == [cls(*VALUES)]
 
 
+@pytest.mark.slow
 def test_logical_types_of_other_producers_arrive_exactly(desk: Desk, registry_url: str, topic: str) -> None:
     cls = event("order.placed", codec="avro")(make_dataclass("E", [("total", Decimal), ("at", datetime)]))
     write = AvroSerializer(
@@ -140,6 +142,7 @@ def test_logical_types_of_other_producers_arrive_exactly(desk: Desk, registry_ur
     assert seen == [sent]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reason", ["registry", "schema_refused"])
 def test_without_an_id_a_topic_waits_in_order_at_no_cost(rig: Rig, proxy: Proxy, topic: str, reason: str) -> None:
     cls, config = paid("avro", topic, vat=int), f"/config/{topic}-order.placed.v1"
@@ -166,6 +169,7 @@ def test_without_an_id_a_topic_waits_in_order_at_no_cost(rig: Rig, proxy: Proxy,
     assert not relay.saw(PublishRejectedNotice)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [False, True])
 async def test_a_worker_waits_out_an_outage(
     desk: Desk,
@@ -221,6 +225,7 @@ def test_no_error_of_the_registry_kills_a_message_or_shows_the_password(
         normal_registry("http://me:s@cr/t@host")
 
 
+@pytest.mark.slow
 def test_a_missing_or_different_schema_is_never_guessed(desk: Desk, registry_url: str, topic: str) -> None:
     cls = paid("avro", topic)
     other = register(registry_url, paid("avro", topic, methods=("BIZUM", "CARD")))  # would read CASH as CARD
@@ -240,6 +245,7 @@ def test_a_retry_fetches_a_schema_that_was_not_stored(desk: Desk, registry_url: 
     assert (desk.retry_keys(), seen) == ([("1", "processed")], [cls(*VALUES)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", CODECS)
 def test_a_new_enum_value_is_dead_and_its_dead_letter_needs_no_registry(
     desk: Desk,
@@ -264,6 +270,7 @@ def test_a_new_enum_value_is_dead_and_its_dead_letter_needs_no_registry(
     assert (stored.event, edited.event, damaged.problem.reason) == (sent, sent, "undecodable")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", CODECS)
 def test_add_and_the_test_kit_need_no_registry(codec: str) -> None:
     cls, service, seen = paid(codec, "orders"), Service("orders"), []
@@ -319,6 +326,7 @@ def test_renumbered_values_of_a_protobuf_enum_are_a_break() -> None:
     assert "changed the numbers of `method`" in "".join(breaks(old, inserted, SchemaCompatibilityMode.BACKWARD, 1))
 
 
+@pytest.mark.slow
 async def test_each_format_travels_over_kafka(
     kafka_url: str,
     registry_url: str,
@@ -367,6 +375,7 @@ def compiled(text: str, folder: Path) -> Any:
     return descriptor_pb2.FileDescriptorSet.FromString((folder / "out").read_bytes())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", CODECS)
 def test_maps_unions_times_and_bytes_arrive(desk: Desk, registry_url: str, topic: str, tmp_path: Path, codec: Any) -> None:
     files, pool = compiled(PROTO, tmp_path), descriptor_pool.DescriptorPool()
@@ -405,6 +414,7 @@ def contract(cls: Any, folder: Path, compat: SchemaCompatibilityMode) -> Contrac
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", CODECS)
 @pytest.mark.parametrize("compat", list(SchemaCompatibilityMode))
 @pytest.mark.parametrize("before", [None, str], ids=["new optional field", "other type"])
@@ -447,6 +457,7 @@ def test_a_ping_notices_a_refused_login(proxy: Proxy) -> None:
         ConfluentRegistryClient(proxy.url).ping()
 
 
+@pytest.mark.slow
 def test_a_worker_asks_the_registry_which_protobuf_message_it_has(desk: Desk, registry_url: str, topic: str) -> None:
     cls, broker = paid("protobuf", topic), open_broker(f"memory://{topic}")
     line = message_factory.GetMessageClass(describe(cls).codec.DESCRIPTOR.file.message_types_by_name["Line"])
@@ -463,6 +474,7 @@ def test_a_worker_asks_the_registry_which_protobuf_message_it_has(desk: Desk, re
     assert "message Line, not Paid" in desk.rows("error", "dead_letters")[0][0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("codec", CODECS)
 def test_a_schemas_id_may_be_in_a_header(desk: Desk, registry_url: str, topic: str, codec: str, monkeypatch: Any) -> None:
     """The tests' registry has no GUIDs, so the path for one is led to the schema's id."""

@@ -48,6 +48,7 @@ def mutate(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mutant.owner, mutant.attribute, mutant.replace(getattr(mutant.owner, mutant.attribute)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["stops", "is expelled"])
 def test_the_call_begins_once_and_only_its_key_waits(how: str) -> None:
     handover(how)
@@ -58,6 +59,7 @@ def test_without_claims_effects_still_happen_once_and_in_order(monkeypatch: pyte
     handover("stops", claims=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "said"),
     [

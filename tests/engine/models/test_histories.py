@@ -90,6 +90,7 @@ def late_key_retry() -> None:
         model.teardown()
 
 
+@pytest.mark.slow
 def test_the_head_runs_once() -> None:
     late_key_retry()
 
@@ -172,6 +173,7 @@ def test_a_resent_event_names_a_later_one_that_is_not_confirmed_yet() -> None:
     copy_follows_an_event_in_flight()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "history", "said"),
     [

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis.stateful import run_state_machine_as_test
 
 from tests.conftest import fresh_database
@@ -14,6 +15,7 @@ from tests.engine.models.running import settings_for
 from tests.engine.models.workers import HungHandler, LostAnswers, Workers
 
 
+@pytest.mark.slow
 def test_each_message_in_flight_has_one_thread() -> None:
     run_state_machine_as_test(Threads, settings=settings_for(100))
 
@@ -28,6 +30,7 @@ def test_a_retry_begins_when_the_claimed_record_of_its_key_is_dropped() -> None:
     assert model.has_request
 
 
+@pytest.mark.slow
 def test_each_connection_has_one_borrower_and_none_starves() -> None:
     run_state_machine_as_test(Loans, settings=settings_for(100))
 
@@ -36,22 +39,27 @@ def test_several_relays_keep_the_promises() -> None:
     run_state_machine_as_test(Relays, settings=settings_for(50))
 
 
+@pytest.mark.slow
 def test_relays_keep_what_they_publish_and_no_resent_event_can_run_late() -> None:
     run_state_machine_as_test(Resends, settings=settings_for(25))
 
 
+@pytest.mark.slow
 def test_several_workers_keep_the_promises() -> None:
     run_state_machine_as_test(Workers, settings=settings_for(50))
 
 
+@pytest.mark.slow
 def test_workers_keep_them_when_the_answers_to_their_calls_are_lost() -> None:
     run_state_machine_as_test(LostAnswers, settings=settings_for(5))
 
 
+@pytest.mark.slow
 def test_workers_beside_a_handler_that_never_returns() -> None:
     run_state_machine_as_test(HungHandler, settings=settings_for(3, steps=10))
 
 
+@pytest.mark.slow
 def test_several_relays_keep_them_on_postgresql(postgresql_url: str) -> None:
     with fresh_database(postgresql_url) as url:
         PostgresqlGround.url = url

@@ -18,6 +18,8 @@ from tests.engine.models.running import settings_for
 from tests.engine.models.workers import HungHandler, LostAnswers, Workers
 from tests.explorer.mutants import Mutant
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(
     ("machine", "mutant"),

@@ -4,6 +4,7 @@ Whatever it chooses, first effects are in the order of their key, and none is mi
 from collections import deque
 from concurrent.futures import Future
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -90,6 +91,7 @@ STEPS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(STEPS, min_size=30, max_size=120))
 def test_first_effects_are_in_order(steps):
     world = World(12)

@@ -30,6 +30,7 @@ def history(model: Any, **begin: Any) -> list[Any]:
     return seen
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("machine", "begin"),
     [

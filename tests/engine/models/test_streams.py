@@ -14,6 +14,7 @@ from tests.engine.models.streams import Player, Sent, Stream, draw_stream
 from tests.engine.worker.conftest import Desk, prepared
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("part", "count"), [(0, 15), *((part, 400) for part in range(1, 5))])
 def test_drawn_streams_keep_the_promises(tmp_path, part, count):
     prepared(f"sqlite:///{tmp_path}/empty.db")

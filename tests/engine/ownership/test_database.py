@@ -10,6 +10,7 @@ ONCE = [(id, 1) for id in BOTH], []
 """Each task took effect once, in its first attempt, and none is dead."""
 
 
+@pytest.mark.slow
 def test_a_handler_that_returns_while_an_answer_is_delayed_is_not_charged(site: Site, network: Network) -> None:
     site.start(*BOTH, through=network)
     site.begin(*BOTH)
@@ -29,6 +30,7 @@ def slow_handlers_in_two_workers_beside_a_relay(site: Site, **options: object) -
     site.begin(*BOTH)
 
 
+@pytest.mark.slow
 def test_a_stall_of_the_database_ends_no_session_of_a_handler(site: Site, network: Network) -> None:
     """The stall may begin during one of the worker's own short transactions, whose idle timeout is shorter than the stall.
     The server must end no other session."""
@@ -45,6 +47,7 @@ def test_a_stall_of_the_database_ends_no_session_of_a_handler(site: Site, networ
     assert site.ended_sessions() == (0, network.idle_timeouts_outside_handlers())
 
 
+@pytest.mark.slow
 def test_a_table_that_keeps_maintenance_waiting_ends_no_session(site: Site) -> None:
     slow_handlers_in_two_workers_beside_a_relay(site, lease_s=2.0)
     with psycopg.connect(site.database) as other:
@@ -69,6 +72,7 @@ def _movable_clock(pg_database: str) -> None:
         connection.execute(f"alter database {connection.info.dbname} set search_path = public, moved, pg_catalog")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_movable_clock")
 def test_a_jump_of_the_databases_clock_ends_no_session(site: Site) -> None:
     slow_handlers_in_two_workers_beside_a_relay(site)
@@ -99,6 +103,7 @@ def test_a_backstop_that_strikes_early_costs_no_attempt(site: Site) -> None:
     assert site.settled(2) == ONCE
 
 
+@pytest.mark.slow
 def test_a_commit_that_is_always_too_slow_and_then_fails_is_charged(site: Site) -> None:
     with psycopg.connect(site.database) as connection:
         connection.execute(
@@ -113,6 +118,7 @@ def test_a_commit_that_is_always_too_slow_and_then_fails_is_charged(site: Site) 
     assert (site.effects(), [id for id, _, _ in site.dead()]) == ([], BOTH)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("first", "runs"), [("commit", 2), ("answer", 1)])
 def test_a_commit_that_is_never_answered_ends(site: Site, network: Network, first: str, runs: int) -> None:
     site.start(*BOTH, through=network, timeout_s=5.0, lease_s=2.0)

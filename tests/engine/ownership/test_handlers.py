@@ -5,6 +5,7 @@ import pytest
 from tests.engine.ownership.conftest import BOTH, Site
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("does", ["raise a huge text", "raise no text", "fail slowly"])
 def test_each_run_is_charged_however_it_fails(site: Site, does: str) -> None:
     site.start(*BOTH, attempts=3)
@@ -15,6 +16,7 @@ def test_each_run_is_charged_however_it_fails(site: Site, does: str) -> None:
     assert (site.effects(), site.dead()) == ([], [(id, "handler_error", 3) for id in BOTH])
 
 
+@pytest.mark.slow
 def test_four_stuck_handlers_do_not_end_the_applications_process(site: Site) -> None:
     application = site.start("sync", timeout_s=1.0, attempts=100)
     stuck = [f"stuck-{number}" for number in range(4)]

@@ -11,6 +11,7 @@ from bothends.base.system.processes import lives, this_process
 from tests.engine.ownership.conftest import Site
 
 
+@pytest.mark.slow
 def test_two_machines_do_not_take_each_other_for_dead(site: Site) -> None:
     site.start("sync", module="machine", relay=True, lease_s=60.0)
     site.begin("sync")

@@ -7,6 +7,8 @@ import pytest
 
 from tests.engine.ownership.conftest import BOTH, Site
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("peer", ["worker", "relay"])
 def test_a_peer_frees_the_locks_of_a_frozen_process(site: Site, peer: str) -> None:

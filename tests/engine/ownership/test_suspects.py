@@ -3,8 +3,12 @@
 import subprocess
 import sys
 
+import pytest
+
 from tests.engine.ownership.conftest import Site, let_pass
 from tests.waiting import HANG_S
+
+pytestmark = pytest.mark.slow
 
 
 def status(site: Site) -> str:

@@ -18,6 +18,8 @@ from bothends.stores.steps import Sql, SqlResult
 from tests.engine.relay.conftest import NEVER_S, Rig
 from tests.wired import write_manifests_every
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def statements(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:

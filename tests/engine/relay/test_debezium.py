@@ -65,6 +65,7 @@ def add(database: str, *types: str, **options: Any) -> None:
             Service("shop", debezium=True).outbox.add(db, {}, type=type, **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("what", "options", "said"),
     [
@@ -99,6 +100,7 @@ def test_a_given_id_is_still_used_once(database: str) -> None:
     assert waiting(database) == 1
 
 
+@pytest.mark.slow
 def test_only_confirmed_events_are_deleted(database: str) -> None:
     outbox = Service("shop", debezium=True).outbox
     with psycopg.connect(database) as late, psycopg.connect(database) as db:
@@ -118,6 +120,7 @@ def test_only_confirmed_events_are_deleted(database: str) -> None:
     assert waiting(database) == 0
 
 
+@pytest.mark.slow
 def test_health_needs_no_relay_but_a_debezium_that_confirms(database: str) -> None:
     with psycopg.connect(database) as db:
         Service("shop", debezium=True).outbox.add(db, {}, type="t")
@@ -134,6 +137,7 @@ def test_health_needs_no_relay_but_a_debezium_that_confirms(database: str) -> No
     assert findings(database) == []
 
 
+@pytest.mark.slow
 def test_a_role_that_may_not_read_the_table_gets_no_number(database: str) -> None:
     add(database, "a")
     role = slot_of(database)
@@ -159,6 +163,7 @@ def test_no_switch_without_the_slot(pg_database: str) -> None:
     assert (waiting(pg_database), status(pg_database)["waiting"]) == (0, 1)
 
 
+@pytest.mark.slow
 def test_events_that_the_publication_leaves_out_are_not_deleted(database: str) -> None:
     sql(database, "alter publication bothends_debezium drop table bothends.debezium_outbox")
     add(database, "a")
@@ -168,6 +173,7 @@ def test_events_that_the_publication_leaves_out_are_not_deleted(database: str) -
     assert waiting(database) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("position", ["0/1", "FFFF/0"])
 def test_the_mark_of_another_server_is_forgotten(database: str, position: str) -> None:
     add(database, "a")
@@ -181,6 +187,7 @@ def test_the_mark_of_another_server_is_forgotten(database: str, position: str) -
     assert waiting(database) == 0
 
 
+@pytest.mark.slow
 def test_an_event_that_stops_debezium_can_be_left_out(database: str) -> None:
     add(database, "kept.first", "refused", "kept.last")
     sql(database, "delete from bothends.debezium_outbox where type = 'refused'")
@@ -196,6 +203,7 @@ def test_an_event_that_stops_debezium_can_be_left_out(database: str) -> None:
     ]
 
 
+@pytest.mark.slow
 def test_a_header_may_mention_the_header_of_codecs(database: str) -> None:
     add(database, "a", headers=[("error", b"no bothends-subject")])
     assert waiting(database) == 1

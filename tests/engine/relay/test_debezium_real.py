@@ -29,6 +29,8 @@ from tests.engine.relay.debezium_page import BLOCKS, follow, slot_of, sql, waiti
 from tests.waiting import HANG_S, until
 from tests.wired import relay_hooks
 
+pytestmark = [pytest.mark.slow, pytest.mark.alone]
+
 PARTITIONS = 3
 KEYS = [f"kö {n}" for n in range(10)]
 HEADERS = [("tenant", b"a"), ("raw", b"\x00\xff"), ("tenant", b""), ("id", b"own")]

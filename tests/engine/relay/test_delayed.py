@@ -9,6 +9,8 @@ from bothends.errors import Blame
 from tests.engine.relay.conftest import NEVER_S, Rig
 from tests.engine.relay.unruly import refuse
 
+pytestmark = pytest.mark.slow
+
 
 def test_a_future_event_does_not_hold_its_key_and_comes_when_due(rig: Rig) -> None:
     rig.broker.create_topic("t", 1)

@@ -31,6 +31,7 @@ def test_no_half_of_a_secret_is_stored(sqlite: Rig, before: int) -> None:
     assert text.endswith("is no account" if before < 1000 else "more than 20,000 characters)")
 
 
+@pytest.mark.slow
 @pytest.mark.durable
 def test_characters_that_the_database_lacks_are_kept(latin1_database: str, rig_of: Callable[..., Rig]) -> None:
     store = open_store(latin1_database)

@@ -9,7 +9,7 @@ from bothends.stores.steps import run
 from tests.engine.relay.conftest import NEVER_S
 from tests.stores.test_sessions import Desk
 
-pytestmark = pytest.mark.needs("postgresql")
+pytestmark = [pytest.mark.needs("postgresql"), pytest.mark.slow]
 
 
 @pytest.mark.parametrize("world", ["pg", "pg_log"])

@@ -154,6 +154,7 @@ def pair(request: pytest.FixtureRequest) -> Pair:
     return Pair(rig)
 
 
+@pytest.mark.slow
 def test_a_relay_that_is_cut_off_hands_over_and_rejoins(pair: Pair) -> None:
     rig = pair.rig
     pair.add_to_each_key()
@@ -190,6 +191,7 @@ def test_nothing_moves_while_the_broker_is_down_for_all(pair: Pair) -> None:
     pair.rig.until(pair.all_arrived_in_order)
 
 
+@pytest.mark.slow
 def test_an_idle_relay_is_not_assumed_to_reach_the_broker(sqlite: Rig) -> None:
     """Nor does the end of the outage move anything, although the idle relay may notice it first."""
     pair = Pair(sqlite)
@@ -213,6 +215,7 @@ def owner_of(rig: Rig, key: bytes) -> str:
     return str(rig.sql(query, lane=lane(key))[0][0])
 
 
+@pytest.mark.slow
 def test_requests_that_wait_for_seconds_cost_no_lease(sqlite: Rig) -> None:
     """If packets are dropped, a client waits for its own timeout in each poll."""
     pair = Pair(sqlite)
@@ -224,6 +227,7 @@ def test_requests_that_wait_for_seconds_cost_no_lease(sqlite: Rig) -> None:
     assert pair.has_moved_nothing()
 
 
+@pytest.mark.slow
 def test_events_that_the_broker_refuses_are_not_passed_back_and_forth(sqlite: Rig) -> None:
     pair = Pair(sqlite)
     for route in (pair.first_route, pair.second_route):
@@ -235,6 +239,7 @@ def test_events_that_the_broker_refuses_are_not_passed_back_and_forth(sqlite: Ri
     assert pair.has_moved_nothing()
 
 
+@pytest.mark.slow
 def test_a_relay_without_a_broker_of_its_own_is_given_nothing(sqlite: Rig) -> None:
     pair = Pair(sqlite, has_own_broker=False)
     pair.first_route.down.set()
@@ -243,6 +248,7 @@ def test_a_relay_without_a_broker_of_its_own_is_given_nothing(sqlite: Rig) -> No
     assert pair.has_moved_nothing()
 
 
+@pytest.mark.slow
 def test_a_relay_of_an_earlier_release_is_given_nothing(sqlite: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """It is shown as ok for as long as it has nothing to publish, and never pings for other relays."""
     monkeypatch.setattr("bothends.engine.relay.handover.RelayHandover.ping_if_due", lambda *_, **__: None)
@@ -253,6 +259,7 @@ def test_a_relay_of_an_earlier_release_is_given_nothing(sqlite: Rig, monkeypatch
     assert pair.has_moved_nothing()
 
 
+@pytest.mark.slow
 def test_work_is_handed_back_if_the_other_route_fails_later(sqlite: Rig) -> None:
     pair = Pair(sqlite)
     pair.cut_off_first()
@@ -265,6 +272,7 @@ def test_work_is_handed_back_if_the_other_route_fails_later(sqlite: Rig) -> None
     assert pair.shown("lanes") == {"first": (64,), "second": (0,)}
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 def test_the_last_relay_moves_messages_into_the_table_although_it_has_handed_over(pg_log: Rig) -> None:
     pg_log.source = "message"
@@ -278,6 +286,7 @@ def test_the_last_relay_moves_messages_into_the_table_although_it_has_handed_ove
     pg_log.until(pair.all_arrived_in_order)
 
 
+@pytest.mark.slow
 def test_operators_learn_which_relay_is_cut_off(
     sqlite: Rig, caplog: pytest.LogCaptureFixture, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -294,6 +303,7 @@ def test_operators_learn_which_relay_is_cut_off(
     assert [sum(event in line for line in caplog.messages) for event in ("relay_handed_over", "relay_rejoined")] == [1, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 def test_operators_learn_of_a_standby_that_is_cut_off(pg_log: Rig) -> None:
     pg_log.haste.setattr("bothends.engine.relay.handover.STANDBY_PING_EVERY_S", 0.05)
@@ -307,6 +317,7 @@ def test_operators_learn_of_a_standby_that_is_cut_off(pg_log: Rig) -> None:
     assert len(pair.first.saw(RelayRegistered)) == 1
 
 
+@pytest.mark.slow
 def test_relays_that_have_lanes_send_no_pings_while_none_is_paused(sqlite: Rig) -> None:
     pair = Pair(sqlite)
     renewals = pair.second.relay.loop_count
@@ -328,6 +339,7 @@ def test_operators_learn_of_a_relay_that_starts_without_a_route(sqlite: Rig) -> 
     assert not of_outbox("outbox", pair.status())
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 def test_a_relay_keeps_its_lease_and_its_stream_while_an_append_waits(pg_log: Rig, pg_database, monkeypatch) -> None:
     monkeypatch.setattr("bothends.stores.postgresql.log_tables.ANSWER_S", NEVER_S)

@@ -210,6 +210,7 @@ def owners(store: Store) -> dict[str, int]:
         return {str(name): int(lanes) for name, lanes in found.fetchall()}
 
 
+@pytest.mark.alone
 @pytest.mark.needs("kafka")
 def test_killed_relays_lose_nothing_and_keep_the_order(
     store: Store, kafka: Kafka, process: Callable[[str], subprocess.Popen[bytes]]
@@ -226,6 +227,7 @@ def test_killed_relays_lose_nothing_and_keep_the_order(
             running[which] = process(f"{'ab'[which]}{turn}")
 
 
+@pytest.mark.slow
 @pytest.mark.needs("kafka")
 def test_a_frozen_relay_is_replaced_and_does_no_harm_when_it_thaws(
     store: Store, kafka: Kafka, process: Callable[[str], subprocess.Popen[bytes]]
@@ -244,6 +246,7 @@ def test_a_frozen_relay_is_replaced_and_does_no_harm_when_it_thaws(
         until(lambda: owners(store) == {"heir": 32, "frozen": 32})
 
 
+@pytest.mark.slow
 @pytest.mark.needs("kafka")
 def test_kafka_refuses_one_large_event_and_the_others_arrive(store: Store, kafka: Kafka, topic_prefix: str) -> None:
     with psycopg.connect(store.url, autocommit=True) as connection, connection.transaction():
@@ -261,6 +264,7 @@ def test_kafka_refuses_one_large_event_and_the_others_arrive(store: Store, kafka
     assert [row[1] for row in held[1:]] == ["behind"]
 
 
+@pytest.mark.slow
 @pytest.mark.needs("kafka")
 def test_an_event_above_the_topics_own_limit_is_to_blame_and_not_the_broker(
     store: Store, kafka: Kafka, topic_prefix: str
@@ -287,6 +291,7 @@ def test_an_event_above_the_topics_own_limit_is_to_blame_and_not_the_broker(
     assert held == [(5_000, "dead", "too_large", 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.needs("kafka")
 def test_a_topic_that_kafka_does_not_have_holds_only_its_own(store: Store, kafka: Kafka, topic_prefix: str) -> None:
     missing = f"{topic_prefix}missing"
@@ -303,6 +308,7 @@ def test_a_topic_that_kafka_does_not_have_holds_only_its_own(store: Store, kafka
     kafka.broker.delete_topic(missing)
 
 
+@pytest.mark.slow
 @pytest.mark.needs("kafka")
 def test_a_failure_whose_report_waits_for_a_missing_topic_holds_back_no_other_topic(
     store: Store,

@@ -32,7 +32,7 @@ from bothends.stores.steps import Sql, Steps, run
 from tests.engine.relay.conftest import NEVER_S, Rig, Running
 from tests.waiting import HANG_S
 
-pytestmark = pytest.mark.needs("postgresql")
+pytestmark = [pytest.mark.needs("postgresql"), pytest.mark.slow]
 
 
 def source(running: Running) -> str:

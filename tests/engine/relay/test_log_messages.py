@@ -106,6 +106,7 @@ def test_all_that_an_event_has_arrives(rig: Rig) -> None:
     assert by_key[None].value is None
 
 
+@pytest.mark.slow
 def test_while_no_relay_runs_the_slot_keeps_them(rig: Rig) -> None:
     first = reading(rig)
     say(rig, "t", b"k", b"0")
@@ -122,6 +123,7 @@ def test_while_no_relay_runs_the_slot_keeps_them(rig: Rig) -> None:
     assert sum(event.records for event in second.saw(RecordsPublished)) == 3  # not the first one again
 
 
+@pytest.mark.slow
 def test_no_message_is_lost_when_the_wal_sender_is_ended_again_and_again(rig: Rig) -> None:
     reading(rig)
     for n in range(5):
@@ -130,6 +132,7 @@ def test_no_message_is_lost_when_the_wal_sender_is_ended_again_and_again(rig: Ri
     rig.until(lambda: arrived(rig, *(b"%d" % n for n in range(10))))
 
 
+@pytest.mark.slow
 def test_a_stand_by_takes_over(rig: Rig) -> None:
     first = reading(rig)
     second = rig.start()
@@ -140,6 +143,7 @@ def test_a_stand_by_takes_over(rig: Rig) -> None:
     rig.until(lambda: source(second) == "message" and arrived(rig, b"1", b"2"))
 
 
+@pytest.mark.slow
 def test_a_slot_that_is_gone_is_confessed(rig: Rig, caplog: pytest.LogCaptureFixture) -> None:
     running = reading(rig)
     say(rig, "t", b"k", b"1")
@@ -156,6 +160,7 @@ def test_a_slot_that_is_gone_is_confessed(rig: Rig, caplog: pytest.LogCaptureFix
     assert "events_lost" in caplog.text
 
 
+@pytest.mark.slow
 def test_a_slot_of_which_nothing_is_known_is_read_from_where_it_begins(rig: Rig, caplog: pytest.LogCaptureFixture) -> None:
     """A relay that was killed between making it and noting it; or somebody who dropped it and made it again."""
     reading(rig).stop()
@@ -191,6 +196,7 @@ def test_a_rejected_message_holds_only_its_key_and_the_key_stays_in_order(rig: R
     rig.until(lambda: not rig.held())
 
 
+@pytest.mark.slow
 def test_messages_of_a_topic_that_is_missing_wait_beside_and_others_go_on(rig: Rig) -> None:
     reading(rig)
     rig.broker.away.add("missing")
@@ -205,6 +211,7 @@ def test_messages_of_a_topic_that_is_missing_wait_beside_and_others_go_on(rig: R
     rig.until(lambda: rig.bodies("missing") == [b"1", b"2", b"3"])
 
 
+@pytest.mark.slow
 def test_before_the_budget_is_reached_messages_are_put_into_the_table(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """The broker is away, the log grows: nothing of it is lost, its slot keeps no more than it may, and order is kept."""
     monkeypatch.setattr("bothends.engine.relay.wal.source.BUDGET_S", 0.05)
@@ -227,6 +234,7 @@ def test_before_the_budget_is_reached_messages_are_put_into_the_table(rig: Rig, 
     bulk.close()
 
 
+@pytest.mark.slow
 def test_what_cannot_be_put_into_the_table_is_not_done(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its page has left the stream by then; the position must not pass it."""
     monkeypatch.setattr("bothends.engine.relay.wal.source.BUDGET_S", 0.05)
@@ -245,6 +253,7 @@ def test_what_cannot_be_put_into_the_table_is_not_done(rig: Rig, monkeypatch: py
     rig.until(lambda: arrived(rig, b"0", b"1", b"2", b"3"))
 
 
+@pytest.mark.slow
 def test_a_refusal_amid_the_recovery_before_messages_are_put_into_the_table_stalls_nothing(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -301,6 +310,7 @@ def test_a_slot_that_was_prepared_keeps_what_is_said_before_the_first_relay(rig:
     assert [slot for slot, _ in slots(rig)] == [name]
 
 
+@pytest.mark.slow
 def test_a_slot_that_is_gone_is_prepared_anew_and_what_came_in_between_is_confessed(rig: Rig) -> None:
     """Messages were given up and are taken up again: from then on nothing is missed, though no relay runs."""
     from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
@@ -315,6 +325,7 @@ def test_a_slot_that_is_gone_is_prepared_anew_and_what_came_in_between_is_confes
     assert rig.sql("select count(*) from bothends.audit where verb = 'lost the slot'") == [(1,)]
 
 
+@pytest.mark.slow
 def test_a_slot_that_schema_apply_is_still_making_is_left_to_it(rig: Rig) -> None:
     """It waits for open transactions. A relay that starts meanwhile ended it, and said that events were lost."""
     from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
@@ -340,6 +351,7 @@ def test_a_slot_that_schema_apply_is_still_making_is_left_to_it(rig: Rig) -> Non
     maker.close()
 
 
+@pytest.mark.slow
 def test_a_message_that_is_none_of_ours_is_a_dead_letter_with_its_bytes_and_holds_nobody(rig: Rig) -> None:
     """Anybody who may connect may write one."""
     reading(rig)
@@ -350,6 +362,7 @@ def test_a_message_that_is_none_of_ours_is_a_dead_letter_with_its_bytes_and_hold
     rig.until(lambda: rig.held() == [(b"junk", "dead", 0, "unreadable")])
 
 
+@pytest.mark.slow
 def test_a_message_of_more_events_than_anybody_packs_is_none_of_ours(rig: Rig) -> None:
     """A message is handed over whole: one that is larger than the client's queue kept its relay for ever."""
     reading(rig)
@@ -365,6 +378,7 @@ def test_a_message_of_more_events_than_anybody_packs_is_none_of_ours(rig: Rig) -
     rig.until(lambda: [row[1:] for row in rig.held()] == [("dead", 0, "unreadable")])
 
 
+@pytest.mark.slow
 def test_a_page_that_finds_no_room_is_tried_again_now_and_then(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """More waits in the log, so whoever waits for that turns without pause."""
     refused: list[float] = []
@@ -394,6 +408,7 @@ def test_a_page_that_finds_no_room_is_tried_again_now_and_then(rig: Rig, monkeyp
     running.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "columns",
     [

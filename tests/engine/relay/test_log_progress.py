@@ -13,7 +13,7 @@ from tests.engine.relay.conftest import NEVER_S, Rig
 from tests.engine.relay.test_log import end_sender, reading, slots, source
 from tests.engine.relay.test_log_messages import say
 
-pytestmark = pytest.mark.needs("postgresql")
+pytestmark = [pytest.mark.needs("postgresql"), pytest.mark.slow]
 
 
 def test_a_marker_of_an_earlier_stream_is_not_taken_for_this_one_s(pg_log: Rig, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,7 +6,7 @@ import pytest
 from bothends.engine.relay.wal.source import WalSource
 from tests.engine.relay.test_log import slots
 
-pytestmark = pytest.mark.needs("postgresql")
+pytestmark = [pytest.mark.needs("postgresql"), pytest.mark.slow]
 WAITING = "select pid from pg_stat_activity where datname = current_database() and backend_type = 'walsender'"
 
 

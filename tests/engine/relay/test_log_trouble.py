@@ -26,7 +26,7 @@ from tests.engine.relay.test_log_messages import say
 from tests.engine.relay.unruly import Unruly
 from tests.waiting import until
 
-pytestmark = pytest.mark.needs("postgresql")
+pytestmark = [pytest.mark.needs("postgresql"), pytest.mark.slow]
 
 
 @pytest.mark.parametrize(

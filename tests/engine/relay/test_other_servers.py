@@ -97,6 +97,7 @@ def role(url: str) -> Iterator[str]:
     execute(url, f"drop owned by {name}; drop role {name}")
 
 
+@pytest.mark.slow
 def test_on_aurora_without_logical_replication_relays_poll_and_doctor_says_what_is_missing(url: str, rig_of: Rigs) -> None:
     store = open_store(url)
     with closing(store.connect()) as connection:
@@ -113,6 +114,7 @@ def test_on_aurora_without_logical_replication_relays_poll_and_doctor_says_what_
     assert ("error", "timeline") in risks(url)
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 def test_a_failover_that_no_relay_notices_loses_no_event(rig_of: Rigs) -> None:
     """The cursors are rows of the same database, so a standby never has one that is ahead of its own history."""
@@ -144,6 +146,7 @@ def test_a_failover_that_no_relay_notices_loses_no_event(rig_of: Rigs) -> None:
         assert new.bodies("t") == [b"waits", b"after"]
 
 
+@pytest.mark.slow
 def test_on_rds_the_log_is_read_by_a_role_that_lacks_the_attribute(url: str, rig_of: Rigs) -> None:
     stand_in(
         url,
@@ -155,6 +158,7 @@ def test_on_rds_the_log_is_read_by_a_role_that_lacks_the_attribute(url: str, rig
     assert not any("REPLICATION" in one.reason for one in relay.saw(RelaySourceSwitchNotice))
 
 
+@pytest.mark.slow
 def test_on_neon_fsync_is_off_by_design(url: str) -> None:
     stand_in(
         url,
@@ -177,11 +181,13 @@ async def test_version_13_is_refused_by_name(pg_database: str) -> None:
 ELSEWHERE = "insert into bothends.meta values ('cluster', 'other/00000001/1'); create publication theirs for all tables"
 
 
+@pytest.mark.slow
 def test_after_a_failover_a_publication_for_all_tables_stops_no_relay(url: str, role: str, rig_of: Rigs) -> None:
     execute(url, ELSEWHERE)
     publish_one(rig_of(open_store(role)))
 
 
+@pytest.mark.slow
 def test_rows_of_a_dump_get_a_replica_identity_from_their_owner(url: str, role: str, rig_of: Rigs) -> None:
     execute(url, ELSEWHERE)
     stranger = rig_of(open_store(role))
@@ -194,6 +200,7 @@ def test_rows_of_a_dump_get_a_replica_identity_from_their_owner(url: str, role: 
     assert owner.bodies("t") == [b"restored", b"1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["a$$b", "a$q$$ -- b"])
 def test_a_schema_with_dollars_ends_no_quote(pg_database: str, name: str) -> None:
     store = open_store(pg_database, name)

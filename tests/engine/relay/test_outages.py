@@ -37,6 +37,7 @@ def end_relays(rig: Rig, name: str = "bothends relay") -> int:
     return len(found)
 
 
+@pytest.mark.slow
 def test_a_connection_that_is_cut_costs_duplicates_at_most(pg: Rig) -> None:
     pg.broker.create_topic("t", 2)
     relay = pg.start()
@@ -148,6 +149,7 @@ def test_a_relay_with_several_hosts_works_on_the_one_that_answers(pg_log: Rig, r
         relay.stop()
 
 
+@pytest.mark.slow
 def test_an_outage_of_the_database_ends_with_everything_published(pg: Rig, postgresql_url: str) -> None:
     """No connection is let in for a while."""
     pg.broker.create_topic("t", 1)

@@ -7,7 +7,7 @@ from bothends.engine.relay.events import RelaySourceSwitchNotice
 from bothends.stores import open_store
 from bothends.stores.postgresql import PostgresqlStore
 
-pytestmark = pytest.mark.needs("postgresql", "pgbouncer")
+pytestmark = [pytest.mark.needs("postgresql", "pgbouncer"), pytest.mark.slow]
 
 
 @pytest.mark.parametrize("source", ["auto", "wal", "message"])

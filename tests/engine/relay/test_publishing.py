@@ -5,10 +5,14 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
+import pytest
+
 from bothends.base.system.wakeup import database_of, notify
 from bothends.engine.relay.events import RecordsPublished, RelayStopped
 from bothends.errors import ConfigError
 from tests.engine.relay.conftest import NEVER_S, Rig
+
+pytestmark = pytest.mark.slow
 
 
 def test_events_arrive_in_order_with_their_bytes_and_names(rig: Rig) -> None:

@@ -28,6 +28,7 @@ def too_large(record: Outgoing) -> PublishError | None:
     return refuse(Blame.MESSAGE, "too_large") if len(record.value or b"") > 2000 else None
 
 
+@pytest.mark.slow
 def test_one_oversized_event_among_ten_takes_nobody_along(rig: Rig) -> None:
     rig.broker.create_topic("t", 4)
     rig.broker.judge = too_large
@@ -47,6 +48,7 @@ def test_one_oversized_event_among_ten_takes_nobody_along(rig: Rig) -> None:
     assert relay.saw(OutboxEventDeadLettered) == [OutboxEventDeadLettered("t", "too_large", True)]
 
 
+@pytest.mark.slow
 def test_with_pass_the_key_goes_on_after_a_dead_event(rig: Rig) -> None:
     rig.broker.create_topic("t", 1)
     rig.broker.judge = bad_only
@@ -83,6 +85,7 @@ def test_a_key_keeps_its_order_over_retries_and_others_do_not_wait(rig: Rig, fai
     assert [r.attempts for r in relay.saw(PublishRejectedNotice)] == list(range(1, fails + 1))
 
 
+@pytest.mark.slow
 def test_attempts_count_runs_alone_and_the_last_one_is_still_a_run(rig: Rig) -> None:
     rig.broker.create_topic("t", 1)
     rig.broker.judge = bad_only
@@ -94,6 +97,7 @@ def test_attempts_count_runs_alone_and_the_last_one_is_still_a_run(rig: Rig) -> 
     assert len(relay.saw(PublishRejectedNotice)) == 4
 
 
+@pytest.mark.slow
 def test_events_without_a_key_never_wait_for_each_other(rig: Rig) -> None:
     rig.broker.create_topic("t", 1)
     rig.broker.judge = bad_only
@@ -104,6 +108,7 @@ def test_events_without_a_key_never_wait_for_each_other(rig: Rig) -> None:
     rig.until(lambda: sorted(b or b"" for b in rig.bodies("t")) == [b"1", b"3", b"4"])
 
 
+@pytest.mark.slow
 def test_attempts_and_order_survive_a_restart(rig: Rig) -> None:
     rig.broker.create_topic("t", 2)
     rig.broker.judge = bad_only
@@ -125,6 +130,7 @@ def _ask(rig: Rig, request: str) -> None:
     rig.sql(f"update {rig.table('held')} set owner_request = :request where state = 'dead' returning seq", request=request)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("request_", "left"), [("retry", []), ("skip", [(BAD, "dead", 3, "policy")]), ("discard", [])])
 def test_operators_requests_are_carried_out_by_the_owner(
     rig: Rig, request_: str, left: list[tuple[bytes, str, int, str]]
@@ -145,6 +151,7 @@ def test_operators_requests_are_carried_out_by_the_owner(
     assert asked == [(0,)]
 
 
+@pytest.mark.slow
 def test_a_failing_key_costs_the_others_nothing_but_its_lane(rig: Rig) -> None:
     rig.broker.create_topic("t", 4)
     rig.broker.judge = bad_only
@@ -162,6 +169,7 @@ def test_a_failing_key_costs_the_others_nothing_but_its_lane(rig: Rig) -> None:
     assert {row[1] for row in rig.held()[1:]} == {"behind"}
 
 
+@pytest.mark.slow
 def test_a_large_held_backlog_is_released_in_order_while_more_comes(rig: Rig) -> None:
     rig.broker.create_topic("t", 1)
     rig.broker.judge = bad_only
@@ -179,6 +187,7 @@ def test_a_large_held_backlog_is_released_in_order_while_more_comes(rig: Rig) ->
     assert all(p.topics == (("t", p.records),) for p in relay.saw(RecordsPublished))
 
 
+@pytest.mark.slow
 def test_a_whole_batch_of_suspects_is_cleared_one_by_one(rig: Rig) -> None:
     """A broker that rejects a batch for one big record names all of them."""
     rig.broker.create_topic("t", 4)
@@ -205,6 +214,7 @@ def test_a_whole_batch_of_suspects_is_cleared_one_by_one(rig: Rig) -> None:
     rig.until(lambda: [row[:2] for row in rig.held()] == [(BAD, "dead"), (b"50", "retrying")])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("due_in_s", [None, 0.05])
 def test_a_row_too_long_to_wait_is_dead_and_keeps_nobody(rig: Rig, due_in_s: float | None) -> None:
     """Somebody else wrote it: ``add`` takes 1,000 bytes of a key. An index that refuses it must not end the relay."""
@@ -226,6 +236,7 @@ def test_a_row_too_long_to_wait_is_dead_and_keeps_nobody(rig: Rig, due_in_s: flo
     rig.until(lambda: rig.bodies("t") == [b"short"])
 
 
+@pytest.mark.slow
 def test_what_follows_an_unreadable_event_of_its_key_waits_for_it(rig: Rig) -> None:
     """In one page, so that nothing was held when it was read."""
     rig.broker.create_topic("t", 1)
@@ -243,6 +254,7 @@ def test_what_follows_an_unreadable_event_of_its_key_waits_for_it(rig: Rig) -> N
     assert rig.bodies("t", b"k") == [b"before", b"after"]
 
 
+@pytest.mark.slow
 def test_what_follows_an_unreadable_event_waits_where_it_lies(rig: Rig) -> None:
     """Rows in ``held``, and delayed ones."""
     rig.broker.create_topic("t", 1)
@@ -263,6 +275,7 @@ def test_what_follows_an_unreadable_event_waits_where_it_lies(rig: Rig) -> None:
     assert rig.bodies("t") == []
 
 
+@pytest.mark.slow
 def test_an_operators_retry_waits_for_what_is_before_it(rig: Rig) -> None:
     refused = {b"1", b"2"}
     rig.broker.judge = lambda record: refuse(Blame.MESSAGE, "policy") if record.value in refused else None
@@ -283,6 +296,7 @@ def test_an_operators_retry_waits_for_what_is_before_it(rig: Rig) -> None:
     assert rig.bodies("t") == [b"1", b"2", b"3"]
 
 
+@pytest.mark.slow
 def test_a_passed_event_that_is_to_go_again_holds_its_key_at_once(rig: Rig) -> None:
     rig.broker.create_topic("t", 1)
     rig.broker.judge = bad_only
@@ -298,6 +312,7 @@ def test_a_passed_event_that_is_to_go_again_holds_its_key_at_once(rig: Rig) -> N
     assert rig.bodies("t") == [b"1"]
 
 
+@pytest.mark.slow
 def test_with_pass_what_follows_an_unreadable_event_that_was_due_later_goes_on(rig: Rig) -> None:
     rig.broker.create_topic("t", 1)
     rig.start(publish=Retry(attempts=3, first_s=0.01, then="pass"))
@@ -323,6 +338,7 @@ def test_a_row_that_is_held_before_the_head_of_its_key_is_its_head(rig: Rig) -> 
     run(steps.leases.leave(me), rig.connection)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("then", ["hold", "pass"])
 def test_a_body_of_hundreds_of_megabytes_is_rejected_without_being_read(rig: Rig, then: Any) -> None:
     """Somebody wrote it past ``add``: the relay took it into memory, lost its lease meanwhile, and began anew for ever."""
@@ -351,6 +367,7 @@ def test_a_body_of_hundreds_of_megabytes_is_rejected_without_being_read(rig: Rig
     assert None not in rig.bodies("t")
 
 
+@pytest.mark.slow
 def test_each_applications_policy_holds_for_its_own_events_alone(rig: Rig) -> None:
     """A relay meets the events of every application that shares the outbox."""
     rig.broker.create_topic("t", 1)

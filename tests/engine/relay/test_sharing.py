@@ -37,6 +37,7 @@ def expire(rig: Rig, relay: int | None = None) -> None:
     rig.sql(f"update {rig.table('relays')} set {column} = {past} {which} returning id")
 
 
+@pytest.mark.slow
 def test_relays_share_the_lanes_evenly_and_take_over_when_one_leaves(polling_rig: Rig) -> None:
     rig = polling_rig
     first = rig.start()
@@ -70,6 +71,7 @@ def without_triggers(pg: Rig, postgresql_url: str) -> Iterator[Callable[[str], R
         server.execute(f"drop role {role}")
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 async def test_a_role_for_which_no_trigger_fires_frees_lanes_all_the_same(without_triggers: Callable[[str], Rig]) -> None:
     rig = without_triggers("superuser")
@@ -129,6 +131,7 @@ def test_lanes_of_a_relay_that_went_without_triggers_are_found(pg: Rig) -> None:
     assert pg.sql("select count(relay) from bothends.relay_log") == [(0,)]
 
 
+@pytest.mark.slow
 def test_order_is_kept_while_relays_come_and_go_under_load(rig: Rig) -> None:
     rig.broker.create_topic("t", 4)
     chance = random.Random(11)
@@ -155,6 +158,7 @@ def test_order_is_kept_while_relays_come_and_go_under_load(rig: Rig) -> None:
     assert sum(p.records for r in rig.running for p in r.saw(RecordsPublished)) == sum(count.values())
 
 
+@pytest.mark.slow
 def test_a_relay_that_was_taken_for_dead_begins_anew_with_another_id(rig: Rig) -> None:
     rig.broker.create_topic("t", 1)
     relay = rig.start()
@@ -170,6 +174,7 @@ def test_a_relay_that_was_taken_for_dead_begins_anew_with_another_id(rig: Rig) -
     assert rig.bodies("t") == [b"1"]
 
 
+@pytest.mark.slow
 def test_a_zombie_can_mark_nothing_after_another_has_taken_over(rig: Rig) -> None:
     """Deterministic: the first relay's statements are run by hand, between its publishing and its settling it expires."""
     steps = rig.store.relay
@@ -224,6 +229,7 @@ def test_what_was_confirmed_but_not_recorded_is_published_again_under_its_id(rig
         assert len({dict(r.headers)["ce_id"] for r in rig.records("t") if r.value == body}) == 1
 
 
+@pytest.mark.slow
 def test_held_keys_move_with_their_lanes(polling_rig: Rig) -> None:
     """The head waits in the database, not in a process: the next owner of its lane goes on with it."""
     rig = polling_rig

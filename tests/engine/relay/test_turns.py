@@ -11,6 +11,8 @@ from bothends.core.relay_rules import OutboxRowToHold
 from bothends.stores.steps import run
 from tests.engine.relay.conftest import Rig
 
+pytestmark = pytest.mark.slow
+
 KEYS = (b"a", b"b", None)
 STEPS = 250
 

@@ -26,6 +26,7 @@ from tests.engine.relay.conftest import Rig
 from tests.engine.relay.unruly import refuse
 
 
+@pytest.mark.slow
 def test_a_missing_topic_holds_only_its_own_events(rig: Rig) -> None:
     rig.broker.create_topic("here", 2)
     rig.add("gone", b"k", b"1", b"2")
@@ -52,6 +53,7 @@ def test_a_missing_topic_holds_only_its_own_events(rig: Rig) -> None:
     assert not relay.saw(PublishRejectedNotice)
 
 
+@pytest.mark.slow
 def test_new_events_do_not_overtake_those_that_wait_for_their_topic(rig: Rig) -> None:
     rig.broker.create_topic("t", 1)
     rig.broker.away.add("t")
@@ -73,6 +75,7 @@ def test_new_events_do_not_overtake_those_that_wait_for_their_topic(rig: Rig) ->
     assert rig.bodies("t") == [b"%d" % n for n in range(400)]
 
 
+@pytest.mark.slow
 def test_a_restart_finds_the_topics_that_wait(rig: Rig) -> None:
     rig.add("gone", b"k", b"1", b"2")
     first = rig.start()
@@ -84,6 +87,7 @@ def test_a_restart_finds_the_topics_that_wait(rig: Rig) -> None:
     assert rig.bodies("gone") == [b"1", b"2"]
 
 
+@pytest.mark.slow
 def test_an_event_that_is_itself_bad_does_not_keep_its_topic_away(rig: Rig) -> None:
     rig.add("gone", b"bad", b"bad", b"after")
     rig.add("gone", b"good", b"1")
@@ -95,6 +99,7 @@ def test_an_event_that_is_itself_bad_does_not_keep_its_topic_away(rig: Rig) -> N
     rig.until(lambda: [row[:2] for row in rig.held()] == [(b"bad", "dead"), (b"after", "behind")])
 
 
+@pytest.mark.slow
 def test_a_topic_that_refuses_by_record_alone_is_probed_with_one(rig: Rig) -> None:
     """Metadata says that the topic is there; writing is denied all the same."""
     rig.broker.create_topic("t", 1)
@@ -140,6 +145,7 @@ def test_an_outage_costs_no_attempt_and_keeps_the_order(rig: Rig) -> None:
     assert not relay.saw(PublishRejectedNotice)
 
 
+@pytest.mark.slow
 def test_a_broker_that_fails_records_opens_the_breaker_and_kills_nothing(rig: Rig) -> None:
     rig.broker.create_topic("t", 1)
     failing = threading.Event()
@@ -154,6 +160,7 @@ def test_a_broker_that_fails_records_opens_the_breaker_and_kills_nothing(rig: Ri
     assert not relay.saw(PublishRejectedNotice)
 
 
+@pytest.mark.slow
 def test_a_publisher_that_says_nothing_is_given_up(rig: Rig) -> None:
     rig.broker.create_topic("t", 1)
     rig.broker.silent.set()
@@ -169,6 +176,7 @@ def test_a_publisher_that_says_nothing_is_given_up(rig: Rig) -> None:
     assert not relay.saw(PublishRejectedNotice)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("waiting", [240, 260, 1_100])
 def test_a_topic_that_is_back_is_looked_through_to_its_end(rig: Rig, waiting: int) -> None:
     """Also where the first hundreds that waited for it belong to a key that waits for another reason."""
@@ -188,6 +196,7 @@ def test_a_topic_that_is_back_is_looked_through_to_its_end(rig: Rig, waiting: in
     rig.until(lambda: {row[1] for row in rig.held()} == {"dead", "behind"})
 
 
+@pytest.mark.slow
 def test_a_broker_that_is_away_costs_no_turns(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """With records on their way too: the relay turned 45,000 times a second, on a processor of its own."""
     turns, plain = Counter[int](), LeasedRelayLoop._do_iteration
@@ -213,6 +222,7 @@ def test_a_broker_that_is_away_costs_no_turns(rig: Rig, monkeypatch: pytest.Monk
     assert rig.bodies("t") == [b"1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("reason", "lines"), [("not_sent", 1), ("unknown_topic", 0)])
 def test_a_failure_whose_cause_is_not_reported_is_logged(
     rig: Rig, caplog: pytest.LogCaptureFixture, reason: str, lines: int

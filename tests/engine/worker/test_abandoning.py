@@ -64,6 +64,7 @@ class Stuck:
         join(self.thread)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [True, False], ids=["before its successor begins", "afterwards"])
 def test_a_handler_that_returns_too_late_leaves_no_effect_and_no_start_marker(
     desk: Desk,
@@ -106,6 +107,7 @@ def test_a_handler_that_a_stop_has_cut_off_leaves_no_start_marker_and_is_not_cha
     assert (desk.rows("id", "dead_letters"), desk.rows("id", "parked"), desk.effects()) == ([], [], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [True, False], ids=["before its session is ended", "afterwards"])
 @pytest.mark.parametrize("what", ["a statement", "once", "begin"])
 def test_the_guard_refuses_a_handler_whose_work_was_taken(

@@ -61,6 +61,7 @@ def test_an_effects_handler_does_not_begin_on_a_partition_that_was_given_up(desk
     assert desk.rows("id", "runs") == []
 
 
+@pytest.mark.slow
 def test_a_stuck_handlers_session_is_ended_although_its_successor_gets_no_connection(desk: Desk, monkeypatch) -> None:
     """As at the server's limit of connections, where the stuck handler has the last one."""
     began, may_return, ended = threading.Event(), threading.Event(), []

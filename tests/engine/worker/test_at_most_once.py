@@ -49,6 +49,7 @@ def fail(ctx: Any) -> None:
     raise ValueError("no")
 
 
+@pytest.mark.slow
 def test_a_failure_among_nine_runs_none_of_them_again(desk: Desk) -> None:
     runs = counting(desk, fail)
     records = [desk.record(str(n), "bad" if n == 7 else f"k{n}") for n in range(1, 10)]
@@ -129,6 +130,7 @@ def kill_before_commit(monkeypatch: pytest.MonkeyPatch, work: Callable[[], objec
             work()
 
 
+@pytest.mark.slow
 def test_a_copy_does_not_run_after_a_crash_amid_the_first_run(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     """A relay in the same process publishes the event again."""
     runs = counting(desk, fail)
@@ -140,6 +142,7 @@ def test_a_copy_does_not_run_after_a_crash_amid_the_first_run(desk: Desk, monkey
     assert (runs, desk.rows("reason", "dead_letters"), desk.rows("id", "runs")) == ({"1": 1}, [("worker_lost",)], [])
 
 
+@pytest.mark.slow
 def test_each_redrive_is_one_run_even_if_its_worker_dies(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     def redrive_letter() -> None:
         [(letter,)] = desk.rows("max(id)", "dead_letters")
@@ -176,6 +179,7 @@ def gated(desk: Desk, broker: MemoryBroker) -> threading.Event:
     return go_on
 
 
+@pytest.mark.slow
 @fast_time
 def test_a_stop_works_off_what_is_acknowledged_already(desk: Desk, broker: MemoryBroker) -> None:
     go_on = gated(desk, broker)
@@ -188,6 +192,7 @@ def test_a_stop_works_off_what_is_acknowledged_already(desk: Desk, broker: Memor
     assert sorted(desk.effects(), key=int) == [str(n) for n in range(20)]
 
 
+@pytest.mark.slow
 @POSTGRESQL  # on SQLite the other one waits for the handler
 @fast_time
 def test_a_worker_that_gives_its_partitions_to_another_works_off_what_is_acknowledged(desk: Desk, broker: MemoryBroker) -> None:
@@ -201,6 +206,7 @@ def test_a_worker_that_gives_its_partitions_to_another_works_off_what_is_acknowl
     assert sorted(desk.effects(), key=int) == [str(n) for n in range(20)]
 
 
+@pytest.mark.slow
 def test_a_handler_that_ends_just_as_it_is_abandoned_does_not_run_again(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     """The handler returns, and its thread ends, before its session is ended and before the next thread begins."""
     may_return, runs = return_when_abandoned(monkeypatch), list[str]()
@@ -245,6 +251,7 @@ def test_a_run_whose_start_marker_another_worker_has_deleted_does_not_run_again(
     assert desk.rows("id", "runs") == []
 
 
+@pytest.mark.slow
 @POSTGRESQL
 @fast_time
 def test_a_run_that_is_undone_while_too_many_handlers_are_stuck_does_not_run_again(desk: Desk, broker: MemoryBroker) -> None:

@@ -57,6 +57,7 @@ def told(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [getattr(r, "event", r.getMessage()) for r in caplog.records if r.levelno >= logging.INFO]
 
 
+@pytest.mark.slow
 @only_sqlite
 def test_a_worker_that_starts_while_kafka_is_away_writes_one_line_and_is_not_ready(
     desk: Desk,

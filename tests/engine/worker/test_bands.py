@@ -77,6 +77,7 @@ def test_a_turn_that_is_due_against_the_middle_band_does_not_pass_an_urgent_reco
     assert flight.add("h").run(2) == "hl"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("threads", [1, 4, 40])
 def test_slow_records_of_a_lower_band_get_one_thread_for_a_tenth_of_the_time_at_most(threads):
     flight = Flight(threads).add("l" * 100 + "h" * 2_000)
@@ -182,6 +183,7 @@ def test_an_urgent_message_passes_a_backlog(on_sqlite, topic_prefix):
     assert others_before_an_urgent_one(on_sqlite, f"memory://{topic_prefix}", 1_000, 1) <= 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "backlog"),
     [
@@ -261,6 +263,7 @@ def test_fresh_urgent_messages_do_not_hide_an_old_one_in_a_lower_queue(on_sqlite
     assert "has waited 5 h" in found.what
 
 
+@pytest.mark.slow
 def test_on_kafka_workers_share_each_band_evenly(pg_store, kafka_url):
     def bands_of(worker):
         with worker.in_flight_lock as in_flight:
@@ -277,6 +280,7 @@ def test_on_kafka_workers_share_each_band_evenly(pg_store, kafka_url):
             assert bands_of(first) == bands_of(second) == [4, 4, 4]
 
 
+@pytest.mark.slow
 def test_on_kafka_a_worker_stores_the_positions_of_all_bands_before_it_leaves(pg_store, kafka_url, monkeypatch):
     monkeypatch.setattr("bothends.brokers.kafka.subscription.STORE_EVERY_S", HANG_S)
     with closing(Desk(pg_store)) as desk, banded(desk, attentive(kafka_url), lambda event: None, 4) as (broker, send):
@@ -287,6 +291,7 @@ def test_on_kafka_a_worker_stores_the_positions_of_all_bands_before_it_leaves(pg
         assert sum(lag.unread for lag in broker.lag(desk.consumer.name, desk.consumer.topics)) == 0
 
 
+@pytest.mark.slow
 @fast_time
 @pytest.mark.parametrize("by", [None, "amount"])
 def test_an_urgent_message_passes_those_that_wait_for_a_limit(on_sqlite, topic_prefix, by, monkeypatch):

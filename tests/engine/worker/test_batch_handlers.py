@@ -134,6 +134,7 @@ def test_a_failed_message_runs_alone_and_knows_its_attempt_and_what_waited_comes
     assert desk.rows("state", "blocked_keys") == desk.rows("id", "parked") == desk.rows("id", "runs") == []
 
 
+@pytest.mark.slow
 def test_a_drained_batch_that_fails_parts_company_too(desk: Desk) -> None:
     calls: CALLS = []
     bad = {"1"}
@@ -239,6 +240,7 @@ def test_an_event_needs_a_cause_of_this_call(desk: Desk) -> None:
 # What may happen to the process
 
 
+@pytest.mark.slow
 def test_stopped_anywhere_and_delivered_again_it_takes_effect_once(desk: Desk) -> None:
     """As if the process died before each act in turn: a new connection, the same records again."""
     desk.declare_batch(noting(desk, []))

@@ -22,7 +22,7 @@ from tests.engine.worker.looking import assigned, look
 from tests.engine.worker.working import fast_time, lag, publish, working
 from tests.waiting import HANG_S, until
 
-pytestmark = fast_time
+pytestmark = [fast_time, pytest.mark.slow]
 
 
 class Group(ExitStack):

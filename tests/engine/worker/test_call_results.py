@@ -43,6 +43,7 @@ def published(desk):
     return [(bytes(key).decode(), id) for key, id in rows]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("retry_emits_first", [False, True])
 @pytest.mark.parametrize("on_a_thread", [False, True])
 def test_events_of_the_function_are_added_again_under_their_ids(shop, on_a_thread, retry_emits_first):
@@ -96,6 +97,7 @@ def test_an_event_of_the_handlers_own_thread_is_not_doubled_by_a_call_that_ran_m
     assert desk.config.missing_events.is_due(0) == differs
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("starter", ["thread", "thread of a thread", "new pool", "running pool", "callback", "ThreadPool"])
 def test_equal_events_inside_and_after_a_call_stay_two_on_any_thread(desk, starter, caplog, monkeypatch):
     # With the default start method, even a pool of threads starts a process that stays until Python ends.
@@ -158,6 +160,7 @@ def job_queue():
         thread.join()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("begins", [False, True])
 @pytest.mark.parametrize("way", ["copied context", "copied context in a pool"])
 def test_an_event_that_the_function_has_handed_over_is_added_again(desk, way, begins):
@@ -220,6 +223,7 @@ def test_an_event_that_the_function_has_put_on_an_asyncio_queue_is_reported(desk
     assert (published(desk), desk.config.missing_events.is_due(0)) == ([], True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [queue.Queue, queue.PriorityQueue])
 def test_an_event_is_not_doubled_if_its_thread_shares_a_pool_of_clients_with_the_function(desk, kind):
     def handler(_, ctx):
@@ -243,6 +247,7 @@ def test_an_event_is_not_doubled_if_its_thread_shares_a_pool_of_clients_with_the
     assert not desk.config.missing_events.is_due(0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("emitter", ["handler", "function"])
 def test_a_missing_event_is_reported_although_an_equal_one_follows(desk, emitter):
     def handler(_, ctx):
@@ -263,6 +268,7 @@ def test_a_missing_event_is_reported_although_an_equal_one_follows(desk, emitter
     assert desk.config.missing_events.is_due(0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("retry_emits", [None, "in stock", "sold out"])
 def test_an_unrelated_threads_event_is_never_added_but_reported_if_the_retry_lacks_it(desk, retry_emits):
     def handler(_, ctx):
@@ -292,6 +298,7 @@ def test_a_call_works_while_a_test_has_replaced_the_thread_class(desk):
     assert [key for key, _ in published(desk)] == ["label"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", ["sentry(); wrap()", "wrap(); sentry()"])
 def test_a_thread_inherits_although_sentry_wraps_the_same_method(order):
     program = f"""
@@ -401,6 +408,7 @@ def test_events_of_threads_in_two_concurrent_calls_are_each_added_once(desk):
     assert sorted(key for key, _ in published(desk)) == ["a", "b"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replies_itself", [False, True])
 def test_the_reply_of_the_function_is_added_again(shop, replies_itself):
     def script(ctx):

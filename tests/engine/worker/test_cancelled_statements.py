@@ -159,6 +159,7 @@ async def after_begin(slow, ctx):
 PLACES = [driver, statement, stream, flush, last_flush, savepoint, clean_up, swallowed, task, reading, after_begin]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", PLACES)
 async def test_a_timeout_in_a_statement_is_one_failed_attempt(desk, place):
     slow = Slow(desk)
@@ -167,6 +168,7 @@ async def test_a_timeout_in_a_statement_is_one_failed_attempt(desk, place):
     assert amount(desk, slow.sku) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", [driver, flush, savepoint, clean_up, swallowed, reading])
 async def test_a_stop_in_a_statement_gives_the_message_back(desk, place):
     slow = Slow(desk)
@@ -219,6 +221,7 @@ async def limited(slow):
         yield
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("caught", "reason"), [((), "handler_error"), (TimeoutError, "swallowed_error")])
 async def test_a_handlers_own_timeout_in_a_flush_is_retried(desk, caught, reason):
     async def place(slow, ctx):
@@ -301,6 +304,7 @@ async def until_done(desk, is_async):
     return batch.deliveries[0].outcome.value, outages
 
 
+@pytest.mark.slow
 @POSTGRESQL
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize(
@@ -321,6 +325,7 @@ async def test_a_session_that_the_server_has_ended_costs_no_attempt(desk, then, 
     assert amount(desk, desk.service.name) == [(1,)]
 
 
+@pytest.mark.slow
 @POSTGRESQL
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize("then", [lets_it_out, cleans_up, goes_on, rolls_back_and_returns])
@@ -445,6 +450,7 @@ async def test_effects_that_outlast_the_servers_idle_session_timeout_spend_an_at
     assert desk.rows("attempts, reason", "parked") == [(1, "handler_timeout")]
 
 
+@pytest.mark.slow
 @POSTGRESQL
 @pytest.mark.parametrize("by", ["timeout_s", "asyncio", "anyio", "anyio, and goes on"])
 async def test_a_statement_that_is_cancelled_while_the_database_is_away_costs_no_attempt(desk, by):

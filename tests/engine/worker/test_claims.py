@@ -73,6 +73,7 @@ def waits(worker: Worker) -> bool:
         return in_flight.waits_for_other_workers() and not in_flight.unsettled_work()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["commits", "gives up", "dies"])
 def test_only_the_key_of_a_claimed_message_waits(desk: Desk, broker: Broker, other: Other, end: str) -> None:
     desk.declare(lambda event, ctx: desk.note(ctx), concurrency=1, timeout_s=HANG_S, retry=Retry(crashes=1))
@@ -93,6 +94,7 @@ def test_only_the_key_of_a_claimed_message_waits(desk: Desk, broker: Broker, oth
     assert desk.rows("id", "runs") == []
 
 
+@pytest.mark.slow
 @only_sqlite
 @pytest.mark.parametrize("clock", ["of the database", "of the worker"])
 def test_a_claim_that_its_worker_has_forgotten_ends(desk: Desk, broker: Broker, other: Other, clock: str) -> None:
@@ -169,6 +171,7 @@ def interrupt_the_database(desk: Desk, host: WorkerHost) -> None:
     until(lambda: host.clock.outage_at_s > -math.inf)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after_outage", [False, True], ids=["frozen", "after an outage"])
 def test_taking_over_a_begun_retry_counts_as_a_crash_unless_the_database_was_down(
     desk: Desk, broker: Broker, after_outage: bool
@@ -224,6 +227,7 @@ def reset_to_the_end(desk: Desk, broker: Broker) -> None:
     resets.reset(database, broker, row, resets.moves(broker, row, [TOPIC], to, None), AuditActor("anna", ""), to)
 
 
+@pytest.mark.slow
 @real_time
 def test_a_run_that_a_reset_has_not_seen_does_not_commit_after_it(
     desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch

@@ -100,6 +100,7 @@ def test_a_batch_that_meets_a_lock_goes_on_one_by_one_and_counts_nothing(desk: D
     assert desk.sql("select amount from stock where sku in (:a, :b)", a=f"{name}-a", b=f"{name}-b") == [(0,), (0,)]
 
 
+@pytest.mark.slow
 @only_postgresql
 @pytest.mark.parametrize("sqlstate", ["40001", "40P01"])
 def test_serialization_failures_and_deadlocks_cost_no_attempt_within_a_bound(desk: Desk, sqlstate: str) -> None:

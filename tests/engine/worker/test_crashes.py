@@ -69,6 +69,7 @@ def test_every_window_of_a_batch(desk: Desk) -> None:
     assert emitted == [(2,)]
 
 
+@pytest.mark.slow
 def test_every_window_of_a_drain(desk: Desk) -> None:
     broken = True
 
@@ -104,6 +105,7 @@ def iter_nothing() -> Commands[None]:
     yield from ()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("begins", [True, False])
 def test_every_window_of_an_effects_handler(desk: Desk, begins: bool) -> None:
     def handler(event: Placed, ctx: Any) -> None:

@@ -97,6 +97,7 @@ def headers(record: Record) -> dict[str, bytes]:
     return dict(record.headers)
 
 
+@pytest.mark.slow
 def test_a_dead_letter_is_published_as_it_was_delivered_with_its_reason(open_shop: Callable[..., Shop]) -> None:
     shop = open_shop()
     shop.refused.add("1")
@@ -115,6 +116,7 @@ def test_a_dead_letter_is_published_as_it_was_delivered_with_its_reason(open_sho
     assert shop.harness.published(Placed) == [Placed("1"), Placed("2")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("then", ["hold", "pass"])
 def test_what_a_tool_publishes_again_is_handled_once_and_by_its_consumer_alone(
     open_shop: Callable[..., Shop], then: Any
@@ -134,6 +136,7 @@ def test_what_a_tool_publishes_again_is_handled_once_and_by_its_consumer_alone(
     assert shop.harness.dead == [] if then == "hold" else len(shop.harness.dead) == 1
 
 
+@pytest.mark.slow
 def test_a_copy_of_a_redrive_that_failed_is_no_further_redrive(open_shop: Callable[..., Shop]) -> None:
     shop = open_shop()
     shop.refused.add("1")
@@ -152,6 +155,7 @@ def test_a_copy_of_a_redrive_that_failed_is_no_further_redrive(open_shop: Callab
     assert (shop.states(), len(shop.dead())) == ([("no_shelf", "done", 2)], 2)
 
 
+@pytest.mark.slow
 def test_a_body_that_a_tool_has_mended_is_handled_and_its_copies_are_no_conflict(open_shop: Callable[..., Shop]) -> None:
     shop = open_shop()
     shop.refused.add("1")
@@ -172,6 +176,7 @@ def test_a_body_that_a_tool_has_mended_is_handled_and_its_copies_are_no_conflict
     assert [dead.consumer for dead in shop.harness.dead if dead.consumer == "shop.stock"] == ["shop.stock"], "another fact"
 
 
+@pytest.mark.slow
 def test_without_the_header_a_copy_is_a_copy(open_shop: Callable[..., Shop]) -> None:
     shop = open_shop()
     shop.refused.add("1")
@@ -182,6 +187,7 @@ def test_without_the_header_a_copy_is_a_copy(open_shop: Callable[..., Shop]) -> 
     assert shop.runs == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("key", "more"),
     [

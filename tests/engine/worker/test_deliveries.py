@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -94,6 +95,7 @@ def test_foreign_json_gets_its_id_key_and_source_by_rule() -> None:
     assert no_id.problem.reason == "no_id"
 
 
+@pytest.mark.slow
 @given(
     st.binary(max_size=50) | st.none(),
     st.binary(max_size=200) | st.none(),
@@ -113,6 +115,7 @@ def test_no_record_stops_a_consumer(key: bytes | None, body: bytes | None, heade
     read_stored(made, stored)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.binary(max_size=20), st.binary(max_size=20)), max_size=10))
 def test_headers_survive_their_packing(raw: list[tuple[bytes, bytes]]) -> None:
     headers = [(name.decode("utf-8", "surrogateescape"), value) for name, value in raw]

@@ -225,6 +225,7 @@ def test_handlers_that_hardly_compute_are_never_tried_alone():
     assert share_alone(0.05, 0.2) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 @pytest.mark.parametrize("keyed", [True, False])
 @fast_time

@@ -49,6 +49,7 @@ def parked(desk):
     return [id for (id,) in desk.rows("id", "parked")]
 
 
+@pytest.mark.slow
 def test_one_value_is_dropped_wherever_it_waits_and_the_rest_keeps_its_order(desk):
     limited(desk, limit(rate="1/h", by="amount"))
     ids = {"a0": "x", "a1": "k", "b1": "k", "a2": "k", "a3": "k", "b2": "k", "a4": "m"}
@@ -64,6 +65,7 @@ def test_one_value_is_dropped_wherever_it_waits_and_the_rest_keeps_its_order(des
     assert json.loads(detail)["messages"] == 4
 
 
+@pytest.mark.slow
 def test_what_may_have_had_an_effect_stays_and_so_does_a_held_key(desk):
     def handle(event, ctx):
         def call(key):
@@ -80,6 +82,7 @@ def test_what_may_have_had_an_effect_stays_and_so_does_a_held_key(desk):
     ]
 
 
+@pytest.mark.slow
 def test_a_message_that_begins_after_the_dry_run_stays_and_so_does_a_new_one(desk):
     def fail(event, ctx):
         if ctx.message.id == "b":
@@ -95,6 +98,7 @@ def test_a_message_that_begins_after_the_dry_run_stays_and_so_does_a_new_one(des
     assert parked(desk) == ["b", "d"]
 
 
+@pytest.mark.slow
 def test_a_leased_key_stays_and_a_worker_whose_lease_has_run_out_cannot_commit(desk):
     limited(desk, limit(rate="1/h", by="amount"))
     desk.deliver(of(desk, 1, "a0"), of(desk, 1, "a1", "k"), of(desk, 2, "b1", "k"))
@@ -139,6 +143,7 @@ def test_a_message_whose_value_cannot_be_read_is_only_dropped_with_all_others(de
     assert drop(desk) == (1, {})
 
 
+@pytest.mark.slow
 def test_dropped_versions_leave_no_gap_and_pass_no_version_that_is_still_to_come(desk):
     limited(desk, limit(rate="1/h"), event=Changed)
     desk.deliver(*records(desk, "a1 a2 a3 a4 b2", keyed=True))

@@ -7,6 +7,8 @@ import pytest
 from bothends import NOT_DONE, Retry
 from tests.engine.worker.conftest import Desk, Placed
 
+pytestmark = pytest.mark.slow
+
 
 async def coroutine(key: str) -> str:
     return "receipt"

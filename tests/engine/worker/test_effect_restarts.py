@@ -11,6 +11,8 @@ from bothends.engine.handling.transactions.commands import Released
 from bothends.errors import StoreUnavailable
 from tests.engine.worker.test_handlers_settings import POSTGRESQL
 
+pytestmark = pytest.mark.slow
+
 by_either_process = pytest.mark.parametrize("worker", ["worker-1", "worker-2"], ids=["same process", "next process"])
 
 

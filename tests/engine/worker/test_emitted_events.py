@@ -22,6 +22,7 @@ ADDING: dict[str, Callable[[Desk, Any, str], Any]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ADDING)
 def test_events_are_published_in_the_order_in_which_handlers_add_them_however_they_do(desk: Desk, way: str) -> None:
     def handler(event: Placed, ctx: Any) -> None:

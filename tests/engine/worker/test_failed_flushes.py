@@ -58,6 +58,7 @@ def shop(desk: Desk, request: pytest.FixtureRequest) -> Shop:
     return Shop(desk, request.param)
 
 
+@pytest.mark.slow
 async def test_a_failed_flush_is_retried_and_passes_when_its_cause_is_gone(shop: Shop) -> None:
     async def flush(session: Any) -> None:
         await session.flush()
@@ -76,6 +77,7 @@ async def test_a_failed_flush_is_retried_and_passes_when_its_cause_is_gone(shop:
         assert amount(shop.desk, shop.sku("bad")) == [(1,)]
 
 
+@pytest.mark.slow
 async def test_a_failed_flush_after_the_handler_has_returned_is_retried_too(shop: Shop) -> None:
     async def nothing(session: Any) -> None: ...
 
@@ -108,6 +110,7 @@ async def test_an_error_that_leaves_after_the_handlers_own_rollback_is_judged_as
     assert "no such customer" in shop.desk.rows("error", "parked")[0][0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("then", ["return", "go on", "go on without a rollback"])
 async def test_a_handler_that_goes_on_after_a_failed_flush_is_dead_and_told_of_begin_nested(shop: Shop, then: str) -> None:
     def sync(session: Any) -> None:

@@ -11,6 +11,8 @@ from bothends import Permanent
 from tests.engine.worker.conftest import Booked, Placed
 from tests.engine.worker.test_sessions import Stock, deliver_async
 
+pytestmark = pytest.mark.slow
+
 OUTCOMES = ["processed", "processed", "parked", "processed", "parked"]
 USES = {
     "statement": lambda desk, ctx, kept: desk.note(ctx),

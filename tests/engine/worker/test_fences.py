@@ -82,6 +82,7 @@ def run_and_lose(desk: Desk, broker: Broker, *, fails: bool = False, **options: 
     return begun
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("effects", [False, True])
 def test_what_has_begun_commits_and_the_rest_of_its_batch_goes_back(
     desk: Desk, broker: Broker, effects: bool, caplog: pytest.LogCaptureFixture

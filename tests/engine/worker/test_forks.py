@@ -13,6 +13,8 @@ import pytest
 from bothends.stores import Store
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 CASES = [
     ("sys.exit", 7, "sync"),
     ("raise", 1, "sync"),

@@ -91,6 +91,7 @@ def test_a_message_that_has_used_up_its_crashes_waits_for_no_slot(desk):
     assert desk.rows("reason, crashes", "dead_letters") == [("worker_lost", 1)]
 
 
+@pytest.mark.slow
 def test_a_suspect_that_loses_its_slot_before_each_run_does_not_kill_for_ever(desk):
     dying(desk, "1")
     records = [desk.record("1")]
@@ -150,6 +151,7 @@ def test_a_failure_is_stored_although_a_stop_ends_the_wait_of_the_next_message(d
     assert desk.rows("message_id", "dead_letters") == [("a",)]
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 def test_lock_conflicts_add_up_although_each_try_waits_for_a_slot(pg_store, monkeypatch):
     monkeypatch.setattr("bothends.engine.handling.transactions.blame.CONTENTIONS_MAX", 2)
@@ -165,6 +167,7 @@ def test_lock_conflicts_add_up_although_each_try_waits_for_a_slot(pg_store, monk
         assert desk.rows("message_id, attempts", "dead_letters") == [("a", 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("broken", "run_s"), [("b", 0), ("d", 0), ("e", 10)])
 def test_a_value_that_cannot_be_read_amid_a_retried_key_takes_no_other_message_along(desk, broken, run_s):
     unreadable = set()

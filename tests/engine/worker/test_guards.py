@@ -25,6 +25,7 @@ WAYS: dict[str, Callable[[Any], Any]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("swallowed", [False, True], ids=["raised", "swallowed"])
 @pytest.mark.parametrize("way", WAYS)
 def test_ending_the_transaction_is_dead_at_once_and_costs_nobody_else(desk: Desk, way: str, swallowed: bool) -> None:
@@ -59,6 +60,7 @@ def test_a_commit_and_a_new_transaction_by_text_is_found_by_the_transaction_id(d
     assert desk.rows("reason", "dead_letters") == [("transaction_ended",)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["rollback()", "with connection", "ROLLBACK"])
 def test_an_error_that_leaves_after_a_rollback_is_judged_as_itself(desk: Desk, way: str) -> None:
     def handler(event: Placed, ctx: Any) -> None:

@@ -65,6 +65,7 @@ LEFT: dict[str, Callable[[Any], Any]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("what", LEFT)
 def test_what_a_handler_leaves_running_is_its_own_failure(desk: Desk, what: str) -> None:
     left: list[Any] = []
@@ -84,6 +85,7 @@ def test_what_a_handler_leaves_running_is_its_own_failure(desk: Desk, what: str)
     runner.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["returns", "fails", "changes a setting"])
 def test_heartbeats_go_on_beside_a_running_handler_and_never_through_its_connection(desk: Desk, ending: str) -> None:
     """So they can meet neither a statement of the handler, nor the rollback or the reset of settings after it."""
@@ -158,6 +160,7 @@ def test_a_setting_that_stays_does_not_stop_the_worker(desk: Desk, setting: str)
     runner.close()
 
 
+@pytest.mark.slow
 def test_ids_are_unicode_whatever_encoding_the_database_suggests(postgresql_url: str) -> None:
     with fresh_database(postgresql_url) as url:
         with psycopg.connect(url, autocommit=True) as admin:
@@ -174,6 +177,7 @@ def test_ids_are_unicode_whatever_encoding_the_database_suggests(postgresql_url:
         desk.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("when", ["begin_after", "commit_with"])
 def test_a_run_that_is_cancelled_among_our_statements_leaves_nothing_open(desk: Desk, when: str) -> None:
     """Else the inbox rows of what was cancelled would be committed with the next batch, and its handlers never run."""

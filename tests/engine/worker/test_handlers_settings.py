@@ -98,6 +98,7 @@ def check_effects(desk: Desk, change: Callable[[Any], Any], *, each_alone: bool)
     assert desk.effects() == ["0 a", "2 c", "1 b"]
 
 
+@pytest.mark.slow
 @SQLITE
 @pytest.mark.parametrize("each_alone", [True, False])
 @pytest.mark.parametrize("name", SQLITE_SETTINGS)
@@ -105,6 +106,7 @@ def test_no_effect_is_lost_to_the_settings_of_a_handler_on_sqlite(desk: Desk, na
     check_effects(desk, SQLITE_SETTINGS[name], each_alone=each_alone)
 
 
+@pytest.mark.slow
 @POSTGRESQL
 @pytest.mark.parametrize("each_alone", [True, False])
 @pytest.mark.parametrize("name", PSYCOPG_SETTINGS)
@@ -112,6 +114,7 @@ def test_no_effect_is_lost_to_the_settings_of_a_handler_on_psycopg(desk: Desk, n
     check_effects(desk, PSYCOPG_SETTINGS[name], each_alone=each_alone)
 
 
+@pytest.mark.slow
 @POSTGRESQL
 @pytest.mark.parametrize("each_alone", [True, False])
 @pytest.mark.parametrize("name", SERVER_SETTINGS)
@@ -142,6 +145,7 @@ def test_the_next_message_does_not_meet_them_on_sqlite(desk: Desk, name: str, ea
     assert found == [(None, str)] * 3
 
 
+@pytest.mark.slow
 @POSTGRESQL
 @pytest.mark.parametrize("each_alone", [True, False])
 @pytest.mark.parametrize("name", PSYCOPG_SETTINGS)
@@ -154,6 +158,7 @@ def test_the_next_message_does_not_meet_them_on_psycopg(desk: Desk, name: str, e
     assert others == [first] * 2
 
 
+@pytest.mark.slow
 @POSTGRESQL
 @pytest.mark.parametrize("each_alone", [True, False])
 @pytest.mark.parametrize("name", SERVER_SETTINGS)
@@ -264,6 +269,7 @@ LEFT = {
 }
 
 
+@pytest.mark.slow
 @POSTGRESQL
 @pytest.mark.parametrize("what", LEFT)
 def test_what_would_outlive_the_transaction_in_its_session_ends_with_it(desk: Desk, what: str) -> None:
@@ -283,6 +289,7 @@ def test_what_would_outlive_the_transaction_in_its_session_ends_with_it(desk: De
     runner.close()
 
 
+@pytest.mark.slow
 @POSTGRESQL
 def test_a_handler_may_deallocate_the_statements_that_the_worker_has_prepared(desk: Desk) -> None:
     def handler(event: Placed, ctx: Any) -> None:

@@ -44,6 +44,7 @@ def broker() -> Iterator[Broker]:
         yield made
 
 
+@pytest.mark.slow
 @fast_time
 def test_with_one_connection_a_worker_goes_on_and_the_pulse_comes_first(
     pg_database: str, broker: Broker, caplog: pytest.LogCaptureFixture
@@ -72,6 +73,7 @@ def test_with_one_connection_a_worker_goes_on_and_the_pulse_comes_first(
                 until(lambda: beats() >= before + 2)
 
 
+@pytest.mark.slow
 @fast_time
 def test_a_locked_row_of_one_consumer_stops_no_other_and_is_a_trouble(
     desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch
@@ -107,6 +109,7 @@ def test_a_locked_row_of_one_consumer_stops_no_other_and_is_a_trouble(
     assert desk.sql(processed, name=desk.consumer.name) == [(1,)]
 
 
+@pytest.mark.slow
 @fast_time
 def test_a_start_that_waits_for_a_locked_row_lets_other_consumers_start(
     pg_database: str, broker: Broker, monkeypatch: pytest.MonkeyPatch
@@ -133,6 +136,7 @@ def test_a_start_that_waits_for_a_locked_row_lets_other_consumers_start(
         run.stop()
 
 
+@pytest.mark.slow
 @fast_time
 @pytest.mark.parametrize("error", [ConfigError("the group belongs to another database"), OSError()], ids=repr)
 def test_a_worker_whose_subscription_breaks_while_a_handler_runs_leaves_its_host(
@@ -233,6 +237,7 @@ def test_a_worker_that_stops_gives_up_the_retries_that_it_has_not_begun(
         assert desk.rows("lease_until", "blocked_keys") == [(None,)]
 
 
+@pytest.mark.slow
 def test_a_statement_wakes_only_the_next_of_many_borrowers(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     def ask() -> None:
         with closing(

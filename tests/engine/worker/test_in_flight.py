@@ -52,6 +52,7 @@ def test_a_poll_asks_for_what_there_is_room_for(monkeypatch: pytest.MonkeyPatch)
     assert flight.max_records_to_poll() == 1
 
 
+@pytest.mark.slow
 @fast_time
 def test_large_records_wait_in_the_broker(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fetch_limits, "BYTES_MAX", 1024 * 1024)
@@ -105,6 +106,7 @@ def test_a_key_that_is_leased_again_before_its_thread_reports_is_still_renewed()
     assert flight.leases() == (new,)
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 @fast_time
 def test_records_that_are_read_ahead_run_once_and_in_order(pg_store: Store, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -110,6 +110,7 @@ def test_a_message_that_fails_only_behind_others_is_charged_nothing(desk: Desk) 
     assert desk.attempts() == [(str(n), 1) for n in range(20)]
 
 
+@pytest.mark.slow
 def test_a_parked_message_that_fails_only_behind_others_is_charged_nothing(desk: Desk) -> None:
     def fails(event: Placed, ctx: Any) -> None:
         raise ValueError
@@ -122,6 +123,7 @@ def test_a_parked_message_that_fails_only_behind_others_is_charged_nothing(desk:
     assert desk.retry_keys() == [(str(n), "processed") for n in range(9)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("attempts", "runs"), [(1, 1), (2, 2), (3, 3)])
 def test_attempts_counts_runs_in_all(desk: Desk, attempts: int, runs: int) -> None:
     seen: list[int] = []
@@ -153,6 +155,7 @@ def test_many_events_are_emitted_by_the_outbox_too(desk: Desk) -> None:
     assert [row for row in found if row[0] in ids] == [(ids[0], "bookings.events"), (ids[1], "elsewhere")]
 
 
+@pytest.mark.slow
 def test_a_message_with_endless_retries_is_processed_when_an_attempt_succeeds(desk: Desk) -> None:
     def handler(event: Placed, ctx: Any) -> None:
         if ctx.attempt < 8:
@@ -305,6 +308,7 @@ def test_one_copy_among_many_new_messages(desk: Desk) -> None:
     assert sorted(desk.effects()) == ids
 
 
+@pytest.mark.slow
 def test_an_effects_handler_is_not_called_for_a_duplicate_a_waiting_key_or_a_doubtful_copy(desk: Desk) -> None:
     """No rollback would undo its call, so each of these must be found before the handler."""
     called = []

@@ -19,7 +19,7 @@ from tests.engine.worker.working import Run, fast_time, join, publish
 from tests.waiting import HANG_S, until
 from tests.wired import relay_hooks
 
-pytestmark = fast_time
+pytestmark = [fast_time, pytest.mark.slow]
 
 
 @pytest.fixture

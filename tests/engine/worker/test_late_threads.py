@@ -51,6 +51,7 @@ def wait_for_checks(worker: Worker, count: int = 2) -> None:
         until(lambda before=late.checked_at_s: late.checked_at_s > before)
 
 
+@pytest.mark.slow
 @real_time
 @pytest.mark.parametrize("effects", [True, False])
 def test_the_line_after_a_late_call_does_not_run(desk: Desk, broker: MemoryBroker, effects: bool) -> None:
@@ -74,6 +75,7 @@ def test_the_line_after_a_late_call_does_not_run(desk: Desk, broker: MemoryBroke
     assert (seen, desk.rows("reason", "dead_letters")) == (["called"], [("handler_timeout",)])
 
 
+@pytest.mark.slow
 @real_time
 @pytest.mark.parametrize("place", ["ctx.once", "logging"])
 def test_an_interrupt_waits_until_the_thread_is_back_in_its_handler(desk: Desk, broker: MemoryBroker, place: str) -> None:
@@ -178,6 +180,7 @@ def test_a_retry_waits_for_the_late_thread_and_other_keys_do_not(desk: Desk, bro
     assert (handler.seen, retirement.is_asked) == (["a1", "b1", "ended", "a2"], False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("attempt", [1, 2])
 def test_a_process_that_retires_keeps_the_retry_from_other_workers(desk: Desk, broker: MemoryBroker, attempt: int) -> None:
     handler, retirement = Hanging(desk, attempt), Retirement()
@@ -192,6 +195,7 @@ def test_a_process_that_retires_keeps_the_retry_from_other_workers(desk: Desk, b
     assert (handler.seen, retirement.is_asked) == ([f"a{attempt}", "ended", f"a{attempt + 1}"], True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("retire_process", [None, lambda: False], ids=["under running()", "beside its predecessor"])
 def test_where_the_process_cannot_retire_the_message_is_dead(desk: Desk, broker: MemoryBroker, retire_process: Any) -> None:
     handler = Hanging(desk)
@@ -209,6 +213,7 @@ def test_on_dead_is_not_called_while_the_run_may_still_succeed(desk: Desk, broke
     assert handler.seen == ["a1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("if_unknown", ["repeat", "look up"])
 def test_a_retry_waits_for_a_call_of_once_and_its_process_does_not_retire(
     desk: Desk, broker: MemoryBroker, if_unknown: str
@@ -267,6 +272,7 @@ def test_the_clock_thread_waits_for_no_log_handler(desk: Desk, broker: MemoryBro
             may_go_on.set()
 
 
+@pytest.mark.slow
 def test_a_silent_database_uses_no_grace_and_excuses_no_stuck_run(
     desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -285,6 +291,7 @@ def test_a_silent_database_uses_no_grace_and_excuses_no_stuck_run(
     assert handler.seen == ["a1"]
 
 
+@pytest.mark.slow
 def test_a_consumer_with_too_many_stuck_threads_can_retire(desk: Desk, broker: MemoryBroker) -> None:
     """With ``at_most_once`` it would wait without end until it has run the messages that it has fetched."""
     desk.declare(lambda event: threading.Event().wait(10 * HANG_S), timeout_s=1, concurrency=1, at_most_once=True)

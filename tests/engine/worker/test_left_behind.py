@@ -16,6 +16,7 @@ from tests.engine.worker.conftest import Desk, Placed
 from tests.engine.worker.test_unawaited import deliver
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("asynchronous", [False, True])
 @pytest.mark.parametrize("left", ["option", "engine option", "info", "listener", "variable"])
 def test_the_next_message_does_not_meet_the_tenant_of_the_last(desk: Desk, left: str, asynchronous: bool) -> None:
@@ -58,6 +59,7 @@ def test_the_next_message_does_not_meet_the_tenant_of_the_last(desk: Desk, left:
     assert seen == ["a", None, "b", None]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
 @pytest.mark.parametrize("asynchronous", [False, True])
 def test_the_settings_of_a_connect_listener_outlast_those_of_a_handler(desk: Desk, asynchronous: bool) -> None:

@@ -131,6 +131,7 @@ def warnings_of(desk: Desk) -> list[HealthProblem]:
     return [warning for place, warning in desk.run(warnings.lasting(desk.store.admin)) if place == desk.service.name]
 
 
+@pytest.mark.slow
 def test_many_consumers_share_eight_connections(process: Process, waits: Waits) -> None:
     desks = [process.consumer(waits.handle) for _ in range(5)]
     for desk in desks[:2]:
@@ -144,6 +145,7 @@ def test_many_consumers_share_eight_connections(process: Process, waits: Waits) 
     assert (len(waits.pids), len(set(waits.pids))) == (30, 8)
 
 
+@pytest.mark.slow
 def test_a_given_concurrency_is_so_many_transactions_at_once(process: Process, waits: Waits) -> None:
     other, wide = process.consumer(waits.handle), process.consumer(waits.handle, concurrency=12)
     process.send(wide, 20)
@@ -151,6 +153,7 @@ def test_a_given_concurrency_is_so_many_transactions_at_once(process: Process, w
     until(lambda: len(set(waits.pids)) == 16)
 
 
+@pytest.mark.slow
 def test_the_setting_limits_all_and_health_names_it(process: Process, waits: Waits, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connection_loans, "STARVED_S", 0.0)
     monkeypatch.setattr(connection_waits, "LONG_S", 0.0)
@@ -161,6 +164,7 @@ def test_the_setting_limits_all_and_health_names_it(process: Process, waits: Wai
     assert (found.kind, "`connections`" in found.fix, len(waits.pids)) == ("handlers_wait_for_connections", True, 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [False, True], ids=["threads", "coroutines"])
 def test_a_locked_table_stops_only_the_consumers_that_use_it(process: Process, is_async: bool) -> None:
     def plain(event: Any, ctx: Any) -> None:
@@ -196,6 +200,7 @@ def has_settled(process: Process, desk: Desk, share: int) -> bool:
     return held == connection_loans.THREADS or (held >= share and process.is_waiting(desk))
 
 
+@pytest.mark.slow
 def test_one_warning_names_the_lock_for_all_consumers(
     process: Process, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -216,6 +221,7 @@ def test_one_warning_names_the_lock_for_all_consumers(
     assert [record.event for record in caplog.records] == [found.kind] == ["handlers_wait_for_lock"]
 
 
+@pytest.mark.slow
 def test_slow_handlers_starve_no_other_consumer(process: Process, waits: Waits, monkeypatch: pytest.MonkeyPatch) -> None:
     for desk in [process.consumer(waits.handle) for _ in range(3)]:
         process.send(desk, 4)
@@ -228,6 +234,7 @@ def test_slow_handlers_starve_no_other_consumer(process: Process, waits: Waits, 
     assert len(waits.pids) <= 9, "only a consumer that holds none gets an extra connection"
 
 
+@pytest.mark.slow
 def test_idle_threads_and_surplus_connections_end(process: Process, waits: Waits, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(thread_pool, "IDLE_S", 0.01)
     desk = process.consumer(waits.handle)
@@ -242,6 +249,7 @@ def test_idle_threads_and_surplus_connections_end(process: Process, waits: Waits
     assert waits.pids[4:] == backends(desk)
 
 
+@pytest.mark.slow
 def test_handlers_of_all_kinds_take_turns_within_one_count(process: Process) -> None:
     async def coroutine(event: Any, ctx: Any) -> None:
         await ctx.connection.execute("select 1")
@@ -274,6 +282,7 @@ def test_emitted_events_belong_to_the_consumer_that_has_the_connection(process: 
     assert remembered == [[(0,)], [(1,)]], "only a consumer without an inbox has its ids remembered"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [False, True], ids=["threads", "coroutines"])
 def test_calls_that_wait_outside_hold_no_connection(process: Process, is_async: bool) -> None:
     count, calls, gate = (200 if is_async else 20), list[str](), process.gate()
@@ -328,6 +337,7 @@ def test_a_connection_that_was_cut_during_a_call_costs_nothing(process: Process,
     assert (len(calls), desk.rows("state", "effects"), desk.rows("id", "parked")) == (1, [("completed",)], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [False, True], ids=["threads", "coroutines"])
 def test_waiting_for_a_connection_counts_for_no_timeout(process: Process, waits: Waits, is_async: bool) -> None:
     outside, gate = threading.Event(), process.gate()
@@ -380,6 +390,7 @@ def test_an_abandoned_handler_keeps_no_connection_from_others(process: Process, 
     assert waits.pids[0] not in pids
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("meanwhile", ["idle", "another's"])
 def test_a_connection_that_was_kept_is_refused(process: Process, waits: Waits, meanwhile: str) -> None:
     kept: list[Any] = []
@@ -412,6 +423,7 @@ def test_a_stop_gives_back_what_waits_for_a_connection(process: Process, waits: 
     assert (len(waits.pids), process.is_waiting(desk), desk.rows("id", "runs")) == (1, False, [])
 
 
+@pytest.mark.slow
 @real_time
 @pytest.mark.parametrize("has_session", [False, True], ids=["driver", "session"])
 def test_a_reading_that_is_cancelled_at_its_end_leaves_nothing_behind(store: Store, has_session: bool) -> None:
@@ -530,6 +542,7 @@ def test_a_halted_coroutine_waits_for_no_connection(process: Process, waits: Wai
     assert desk.rows("voided", "runs") == [(True,)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [False, True], ids=["threads", "coroutines"])
 def test_a_result_outlasts_a_few_refused_connections(process: Process, monkeypatch: pytest.MonkeyPatch, is_async: bool) -> None:
     monkeypatch.setattr("bothends.engine.worker.connection_borrower._FRESH_S", 0.0)
@@ -556,6 +569,7 @@ def test_a_result_outlasts_a_few_refused_connections(process: Process, monkeypat
     assert (refusals, desk.rows("state", "effects"), desk.rows("reason", "dead_letters")) == ([], [("completed",)], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", ["in its statement", "while the runner closes it"])
 def test_a_call_that_outlives_its_handler_keeps_no_loan(process: Process, monkeypatch: pytest.MonkeyPatch, lost: str) -> None:
     monkeypatch.setattr("bothends.engine.worker.connection_borrower._FRESH_S", HANG_S)
@@ -629,6 +643,7 @@ def test_after_a_failover_results_are_stored_and_no_call_begins(process: Process
     assert (desk.rows("name, state", "effects"), calls) == ([("pay", "completed")], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [False, True], ids=["threads", "coroutines"])
 def test_after_a_failover_no_call_begins_beside_one_that_runs(process: Process, is_async: bool) -> None:
     """The refusal waits for the running call: the end of the handler would leave its outcome unknown."""
@@ -670,6 +685,7 @@ def test_after_a_failover_no_call_begins_beside_one_that_runs(process: Process, 
     assert (calls, ended, desk.rows("id", "parked"), desk.rows("reason", "dead_letters")) == ([], [True], [], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("calls", "left_s", "least_s", "most_s"),
     [(3, LEASE_S, 0.1, 0.1), (30, LEASE_S, 0.3, 0.3), (30, 0.2, 0.2, 0.2)],
@@ -717,6 +733,7 @@ def three_beats(desk: Desk) -> None:
     until(lambda: dict(desk.sql(beats))[own] >= before[own] + 3)
 
 
+@pytest.mark.slow
 def test_a_call_keeps_its_lease_while_the_pulses_connection_is_silent(
     process: Process, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -746,6 +763,7 @@ def test_a_call_keeps_its_lease_while_the_pulses_connection_is_silent(
         ), "statements that wait for the table do not pile up"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("locked", "other"), [("blocked_keys", "effects"), ("effects", "blocked_keys")])
 def test_a_locked_table_ends_no_lease_in_another(process: Process, locked: str, other: str) -> None:
     calling, gate = threading.Event(), process.gate()
@@ -784,6 +802,7 @@ def limited(pg_store: Store, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
         yield Process(stack, open_store(pg_store.url.replace("postgres@", f"{role}@"))), limit
 
 
+@pytest.mark.slow
 def test_the_limit_of_the_role_is_read_before_it_is_reached(limited: Any) -> None:
     (process, limit), waits = limited, Waits()
     limit(18)

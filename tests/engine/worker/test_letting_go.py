@@ -34,6 +34,7 @@ VERBS: dict[str, Callable[[Desk], Any]] = {
 ENDS_IT = ("dead discard", "keys skip")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("behind", [0, 1])
 @pytest.mark.parametrize(
     ("state", "verb"),

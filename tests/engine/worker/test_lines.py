@@ -50,6 +50,7 @@ def wake(desk):
     return desk.run(ParkedKeyScheduler(desk.config).wake_all_lines()).keys
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("effects", [False, True])
 def test_a_key_waits_in_order_at_no_attempt_and_others_pass(desk, effects):
     door = behind(Door("a1"), desk, effects=effects)

@@ -76,6 +76,7 @@ def test_a_worker_that_is_refused_is_not_alive(desk: Desk, broker: Broker) -> No
     assert not status_of(desk)["worker_alive"]
 
 
+@pytest.mark.slow
 def test_two_applications_that_share_a_consumer_are_told(desk: Desk, broker: Broker, caplog: pytest.LogCaptureFixture) -> None:
     """A service that was copied, and kept its name, takes events away from the original."""
 
@@ -132,6 +133,7 @@ def test_an_application_is_known_by_its_handlers() -> None:
         assert known(handler_of(ORDERS.replace(word, "mail"))) != original
 
 
+@pytest.mark.slow
 def test_ignored_types_are_known_whatever_is_in_them(desk: Desk, broker: Broker) -> None:
     desk.declare(lambda event, ctx: None)
     types = ("order.placed", "order.paid", "\u202e", "x" * 1000)

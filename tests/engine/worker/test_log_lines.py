@@ -70,6 +70,7 @@ def test_lines_of_a_handler_have_its_message(desk: Desk, stream: io.StringIO) ->
     ]
 
 
+@pytest.mark.slow
 async def test_lines_of_a_coroutine_have_its_message(desk: Desk, stream: io.StringIO) -> None:
     import asyncio
 

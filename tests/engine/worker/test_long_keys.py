@@ -26,6 +26,7 @@ def record(desk: Desk, id: str, key: bytes) -> Record:
     return replace(desk.record(id), key=key)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", [LONG, "é".encode() * 2_500, DRAW.randbytes(900_000)], ids=["binary", "text", "huge"])
 def test_a_key_of_any_length_is_parked_held_and_redriven(desk: Desk, key: bytes) -> None:
     broken = [True]

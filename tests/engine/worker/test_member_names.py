@@ -17,6 +17,7 @@ from tests.waiting import until
 pytestmark = fast_time
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 def test_two_workers_with_one_member_name_share_the_work(desk: Desk, each_broker: Broker, topic_prefix: str) -> None:
     """They threw each other out, again and again. Now the one that is thrown out comes back under a name of its own."""

@@ -47,6 +47,7 @@ def without(desk, monkeypatch):
     return block
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("table", "column"), [("consumers", "group_name"), ("dead_letters", "record_log")])
 def test_a_worker_does_not_start(desk, broker, without, table, column):
     desk.declare(lambda event, ctx: desk.note(ctx))
@@ -54,6 +55,7 @@ def test_a_worker_does_not_start(desk, broker, without, table, column):
         Run(desk, broker).stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("table", "column"), [("inbox", "hash"), ("consumers", "paused"), ("runs", "messages")])
 def test_a_worker_that_runs_stops_and_no_message_is_charged(desk, broker, without, table, column):
     desk.declare(lambda event, ctx: desk.note(ctx))

@@ -18,7 +18,7 @@ from tests.engine.worker.conftest import TOPIC, Booked, Placed
 from tests.engine.worker.working import Run, fast_time
 from tests.waiting import HANG_S, until
 
-pytestmark = fast_time
+pytestmark = [fast_time, pytest.mark.slow]
 TOPICS = ("card.charge", TOPIC, "bookings.events")
 
 

@@ -11,6 +11,8 @@ from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.engine.repairs.redrive import redrive
 from bothends.stores.transactions import in_transaction
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(params=[False, True], ids=["plain", "effects"])
 def release(desk, request):

@@ -16,7 +16,7 @@ from tests.engine.worker.conftest import LEASE_S, TOPIC, Booked, Desk, Placed
 from tests.engine.worker.working import Run, fast_time, publish, working
 from tests.waiting import until
 
-pytestmark = fast_time
+pytestmark = [fast_time, pytest.mark.slow]
 
 
 @pytest.fixture

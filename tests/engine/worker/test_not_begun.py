@@ -18,6 +18,7 @@ def not_begun(desk):
     return sorted(id for _, id in desk.run(select_not_begun(desk.store, desk.config.number, waiting)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("errors", "expected"),
     [

@@ -37,6 +37,7 @@ def broker(desk: Desk) -> Iterator[MemoryBroker]:
         yield broker
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_worker", [True, False])
 @pytest.mark.parametrize(
     ("kind", "reason", "state"), [(Declined, "permanent", "refused"), (Unreachable, "handler_error", "not_sent")]

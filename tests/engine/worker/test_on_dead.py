@@ -184,6 +184,7 @@ MISTAKES = {
 }
 
 
+@pytest.mark.slow
 @either_way
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_if_it_fails_the_dead_letter_is_stored_with_its_own_cause(desk: Desk, mistake: str, parked: bool) -> None:
@@ -211,6 +212,7 @@ def test_a_constraint_that_fails_at_commit_is_its_failure(desk: Desk) -> None:
     assert (reason, state, "foreign key" in error.lower(), desk.effects()) == ("sold_out", "failed", True, [])
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 @pytest.mark.parametrize(("conflicts", "state"), [(3, "done"), (1_000, "failed")])
 def test_lock_conflicts_are_tried_again_but_not_for_ever(pg_store: Any, conflicts: int, state: str) -> None:
@@ -233,6 +235,7 @@ def test_a_failed_function_is_called_again_when_a_redrive_fails(desk: Desk) -> N
     assert (reports(desk), desk.effects()) == ([("sold_out", "done", "")], ["1"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["awaits", "forgets", "hangs"])
 def test_a_coroutine_is_guarded_as_a_handler_is(desk: Desk, ending: str) -> None:
     async def handler(event: Placed) -> None:
@@ -297,6 +300,7 @@ def count_deaths(desk: Desk) -> int:
     return deaths
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("crashes", "deaths"), [(2, 3), (None, CRASHES_MAX + 1)])
 def test_a_function_that_kills_the_process_is_given_up_and_the_cause_stays(
     desk: Desk, crashes: int | None, deaths: int
@@ -308,6 +312,7 @@ def test_a_function_that_kills_the_process_is_given_up_and_the_cause_stays(
     assert (runs, desk.effects(), desk.rows("attempts, crashes", "dead_letters")) == ([1], [], [(1, 0)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kills", "state"), [(0, "done"), (1, "done"), (2, "failed")])
 def test_a_message_that_kills_its_workers_gets_its_call(desk: Desk, kills: int, state: str) -> None:
     failures = declare(desk, lambda event, ctx: kill(ctx), then=lambda ctx: len(failures) > kills or kill(ctx))
@@ -316,6 +321,7 @@ def test_a_message_that_kills_its_workers_gets_its_call(desk: Desk, kills: int, 
     assert desk.effects() == ["1"] * (state == "done")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("inbox", [True, False])
 def test_every_window_commits_both_or_neither(desk: Desk, inbox: bool) -> None:
     def start(runner: SyncHandlerRunner) -> Any:
@@ -361,6 +367,7 @@ def unanswered(desk: Desk, function: str, *, lands: bool) -> Unanswered:
     return runner
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lands", [True, False])
 @pytest.mark.parametrize("options", [{}, {"inbox": False}, {"at_most_once": True}, {"retry": Retry(attempts=2)}], ids=str)
 def test_a_commit_without_an_answer_neither_repeats_nor_loses_the_call(desk: Desk, options: Any, lands: bool) -> None:
@@ -395,6 +402,7 @@ def test_it_finishes_a_run_whose_partition_has_moved(desk: Desk) -> None:
 # Once
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("inbox", [True, False])
 def test_it_is_not_called_again_after_redrives_edits_or_copies(desk: Desk, inbox: bool) -> None:
     failures = declare(desk, inbox=inbox)
@@ -438,6 +446,7 @@ def calling(*outcomes: BaseException | None, if_unknown: Any = "hold") -> Callab
     return handler
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("outcomes", "if_unknown", "state"),
     [
@@ -483,6 +492,7 @@ def test_it_is_called_once_an_operator_has_ruled_the_outside_call_out(desk: Desk
     assert reports(desk) == [("permanent", "done", "")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("repeated", [NotSent("down"), Permanent("bad token")], ids=["not sent", "refused"])
 def test_an_operators_repeat_does_not_rule_the_outside_call_out(desk: Desk, repeated: Exception) -> None:
     failures = declare(desk, calling(TimeoutError(), repeated, Permanent("declined")), effects=True, retry=ONCE)
@@ -520,6 +530,7 @@ def test_a_transaction_that_was_ended_before_the_function_was_declared_rules_it_
     assert (reports(desk)[0][:2], failures) == (("sold_out", "skipped"), [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reason", ["late", "conflict", "schema", "transaction_ended", "maybe_handled", "outcome_unknown"])
 def test_a_handlers_own_reason_counts_only_where_it_states_a_doubt(desk: Desk, reason: str) -> None:
     def handler(event: Placed) -> None:
@@ -537,6 +548,7 @@ def test_messages_whose_handler_has_not_failed_get_no_call(desk: Desk) -> None:
     assert (reports(desk), failures) == ([(reason, None, "") for reason in ("conflict", "undecodable", "schema")], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("doubt", ["maybe_handled", "transaction_ended", "at_most_once"])
 def test_a_message_that_may_have_been_handled_gets_no_call_even_after_redrives(desk: Desk, doubt: str) -> None:
     def handler(event: Placed, ctx: Any) -> None:

@@ -81,6 +81,7 @@ def test_a_retry_that_does_not_reach_the_call(shop, retry):
     assert "whether 'charge'" in error
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{"effects": False}, {"event": Booked}], ids=["without effects", "removed"])
 @pytest.mark.parametrize("left", ["parked", "cut off", "cut off after its error"])
 def test_a_release_that_has_changed_the_handler(shop, options, left):
@@ -115,6 +116,7 @@ def test_a_message_that_has_crashed_its_worker_too_often(shop):
     assert "the process died" in shop.desk.rows("error", "dead_letters")[0][0]
 
 
+@pytest.mark.slow
 def test_a_lookup_that_is_refused_can_run_again_after_a_plain_redrive(shop):
     provider, find = Provider(TimeoutError()), Provider(Permanent("400"), "receipt")
     shop.declare(charging(shop, provider, find))
@@ -134,6 +136,7 @@ def test_a_held_call_needs_a_decision_and_counts_as_one_call(shop):
         redriven(shop)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("last", [Permanent("550"), TimeoutError(), NotSent("refused")])
 def test_a_command_that_dies_in_a_repeat_is_held_and_an_event_is_not(shop, last):
     shop.declare(charging(shop, Provider(TimeoutError(), last), "repeat"))
@@ -146,6 +149,7 @@ def test_a_command_that_dies_in_a_repeat_is_held_and_an_event_is_not(shop, last)
     assert ("outcome_unknown" in shop.ending()[0], shop.ending()[1]) == (True, ["held"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("second", "ending"), [(TimeoutError(), HANDLED), (Permanent("no"), HELD), (NotSent("no"), HELD)])
 def test_a_handler_decides_only_by_catching_an_unknown_outcome_and_may_decide_again(shop, second, ending):
     provider, fallback = Provider(TimeoutError(), second), Provider("other")
@@ -165,6 +169,7 @@ def test_a_handler_decides_only_by_catching_an_unknown_outcome_and_may_decide_ag
     assert (shop.ending(), len(fallback.keys)) == (ending, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "calls"), [({}, 0), ({"if_unknown": "repeat"}, 1), ({"if_unknown": "repeat", "repeat_within": DAY}, 0)]
 )
@@ -187,6 +192,7 @@ def test_not_done_closes_the_call(shop):
     assert shop.ending() == (["permanent"], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("verdict", "ending"), [("repeat", HELD), ("not-done", (["permanent"], []))])
 def test_an_operator_who_only_allows_a_repeat_has_not_closed_the_call(shop, verdict, ending):
     shop.declare(charging(shop, Provider(TimeoutError(), Permanent("declined"))))
@@ -196,6 +202,7 @@ def test_an_operator_who_only_allows_a_repeat_has_not_closed_the_call(shop, verd
     assert shop.ending() == ending
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["retrying", "held"])
 def test_a_skipped_message_keeps_the_reason_and_frees_its_key(shop, state):
     desk = shop.desk
@@ -213,6 +220,7 @@ def test_a_skipped_message_keeps_the_reason_and_frees_its_key(shop, state):
     assert desk.run(keys.show(desk.store.admin, desk.consumer.name, b"o1"))["dead_letters"] == [second]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("hours", "calls", "ending"), [(23, 2, HANDLED), (25, 1, HELD)])
 def test_a_call_is_repeated_only_within_its_bound(shop, hours, calls, ending):
     provider = Provider(TimeoutError(), "receipt")
@@ -225,6 +233,7 @@ def test_a_call_is_repeated_only_within_its_bound(shop, hours, calls, ending):
         assert (len(provider.keys), shop.ending()) == (2, HANDLED)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("first", "ending"), [(NotSent("down"), HANDLED), (TimeoutError(), HELD)])
 def test_the_bound_counts_from_the_first_call_that_may_have_been_sent(shop, first, ending):
     shop.declare(charging(shop, Provider(first, TimeoutError(), "receipt"), "repeat", repeat_within=DAY))
@@ -242,6 +251,7 @@ def test_a_wrong_bound_is_refused_before_the_call(shop, if_unknown, bound):
     assert shop.desk.rows("error", "dead_letters")[0][0].startswith(f"{EffectNotAllowed.__name__}: ctx.once('charge') got")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("decided_after_h", [1, 48], ids=["decided in time", "decided late"])
 def test_an_operators_repeat_does_not_outlast_the_bound(shop, decided_after_h):
     provider = Provider(TimeoutError(), NotSent("down"), "receipt")
@@ -254,6 +264,7 @@ def test_an_operators_repeat_does_not_outlast_the_bound(shop, decided_after_h):
     assert (len(provider.keys), shop.ending()) == (2, HELD)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("error", "ending"), [(KeyError("401"), HELD), (TimeoutError(), HANDLED)])
 def test_a_caught_error_of_the_lookup_decides_only_if_it_is_a_timeout(shop, error, ending):
     leave_open_call(shop)
@@ -401,6 +412,7 @@ def test_a_new_call_in_another_task_waits_until_the_open_call_is_reached(desk):
     assert shop.ending() == HANDLED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ends", ["before the return", "after the return", "after begin"])
 @pytest.mark.parametrize("answer", [TimeoutError(), "receipt"], ids=["times out", "returns"])
 def test_a_call_that_gather_has_left_running_is_not_decided_and_nothing_follows_it(desk, ends, answer):

@@ -5,6 +5,8 @@ import pytest
 from bothends import Retry
 from bothends.errors import StoreUnavailable
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("effects", [False, True])
 def test_a_handler_that_raises_it_is_charged(desk, effects):

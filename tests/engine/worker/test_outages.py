@@ -53,6 +53,7 @@ def broker() -> Iterator[Broker]:
     broker.close()
 
 
+@pytest.mark.slow
 @only_postgresql
 def test_connections_ended_again_and_again_cost_nothing(desk: Desk, broker: Broker) -> None:
     desk.declare(lambda event, ctx: desk.note(ctx), retry=Retry(attempts=1), batch_max=10)
@@ -77,6 +78,8 @@ def test_connections_ended_again_and_again_cost_nothing(desk: Desk, broker: Brok
     assert desk.rows("id", "dead_letters") == []
 
 
+@pytest.mark.slow
+@pytest.mark.alone
 @only_postgresql
 @pytest.mark.parametrize("broker_too", [False, True])
 @real_time
@@ -168,6 +171,7 @@ def test_another_database_that_is_full_is_the_handlers_affair(desk, tmp_path):
     assert desk.deliver(desk.record("1", "a")) == ["dead"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("caught", [False, True])
 def test_a_statement_that_can_never_work_is_no_outage(desk, tmp_path, caught):
     """Drivers report these with the errors of an outage, and the transaction stays open."""
@@ -188,6 +192,7 @@ def test_a_statement_that_can_never_work_is_no_outage(desk, tmp_path, caught):
     assert desk.deliver(desk.record("1", "a")) == ["dead"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stays_open", [False, True])
 def test_a_full_disk_under_a_handler_pauses_consumption_and_charges_nobody(desk, broker, stays_open):
     left = [5]
@@ -208,6 +213,7 @@ def test_a_full_disk_under_a_handler_pauses_consumption_and_charges_nobody(desk,
     assert desk.rows("id", "dead_letters") == desk.rows("id", "parked") == []
 
 
+@pytest.mark.slow
 @real_time
 async def test_a_full_disk_under_a_coroutine_uses_no_attempt(desk, broker):
     left = [3]
@@ -360,6 +366,7 @@ def test_the_server_ends_a_transaction_whose_worker_says_nothing(desk: Desk) -> 
     assert desk.effects() == ["1"]
 
 
+@pytest.mark.slow
 @only_postgresql
 @real_time
 def test_a_slow_handler_that_lives_is_not_taken_for_frozen(desk: Desk, broker: Broker) -> None:
@@ -375,6 +382,7 @@ def test_a_slow_handler_that_lives_is_not_taken_for_frozen(desk: Desk, broker: B
     assert desk.rows("id", "dead_letters") == []
 
 
+@pytest.mark.slow
 def test_a_member_that_was_taken_for_dead_begins_anew(desk: Desk, broker: Broker) -> None:
     desk.declare(lambda event, ctx: desk.note(ctx))
     with working(desk, broker) as worker:

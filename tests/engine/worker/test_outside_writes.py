@@ -133,6 +133,7 @@ HARMLESS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_closed", [True, False], ids=["closed", "left open"])
 def test_only_a_lost_write_fails_the_attempt(desk, engine, is_closed):
     with Session(engine) as session:
@@ -161,6 +162,7 @@ def test_an_added_row_that_is_never_committed_fails_the_attempt(desk, engine):
     assert desk.declare(handler).deliver(desk.record("1", "a")) == ["parked"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("imported", "write"),
     [
@@ -297,6 +299,7 @@ def test_another_thread_may_commit_after_the_handler_has_returned(desk, engine):
         assert (outcomes, session.get(Stock, "new").amount) == (["processed"], 1)
 
 
+@pytest.mark.slow
 async def test_a_coroutines_lost_writes_fail_the_attempt(desk, engine):
     url = engine.url.set(drivername="postgresql+asyncpg" if engine.name == "postgresql" else "sqlite+aiosqlite")
     async_engine = create_async_engine(url, poolclass=NullPool)

@@ -89,6 +89,7 @@ def test_callbacks_that_end_one_after_another_do_not_hang(desk: Desk, broker: Me
     assert found == [None, None]
 
 
+@pytest.mark.slow
 def test_a_run_whose_timeout_is_extended_is_not_overdue(desk: Desk, broker: MemoryBroker) -> None:
     """As for an ``async def`` task of Django, while another task blocks their event loop."""
     retirement = Retirement()

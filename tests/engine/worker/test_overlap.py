@@ -20,7 +20,7 @@ from tests.engine.worker.conftest import Desk, Placed
 from tests.engine.worker.working import Run, fast_time, publish
 from tests.waiting import until
 
-pytestmark = fast_time
+pytestmark = [fast_time, pytest.mark.slow]
 
 MESSAGES, KEYS, FAILING = 1_500, 40, 0.03
 

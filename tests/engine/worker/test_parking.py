@@ -40,6 +40,7 @@ def failing_once(desk: Desk, *ids: str, **retry: Any) -> list[bool]:
     return broken
 
 
+@pytest.mark.slow
 def test_live_messages_never_overtake_a_key_that_is_being_retried(desk: Desk) -> None:
     """A live message of the key is delivered between any two commands of its retry: parked behind, or after it."""
     broken = failing_once(desk, *(f"a{n}" for n in range(60)))
@@ -281,6 +282,7 @@ def test_what_dies_has_its_place_before_what_is_parked_behind_it(desk: Desk) -> 
     assert died < behind
 
 
+@pytest.mark.slow
 def test_large_messages_are_read_a_few_at_a_time(desk: Desk) -> None:
     def fails(event: Placed, ctx: Any) -> None:
         raise ValueError
@@ -294,6 +296,7 @@ def test_large_messages_are_read_a_few_at_a_time(desk: Desk) -> None:
     assert desk.retry_keys() == [(str(n), "processed") for n in range(5)]
 
 
+@pytest.mark.slow
 def test_an_id_that_was_parked_with_two_contents_without_an_inbox_is_a_conflict_with_one(desk: Desk) -> None:
     def fail(event: Any, ctx: Any) -> None:
         raise OSError

@@ -38,6 +38,7 @@ def send(desk, broker, ids, keyed=True):
     assert [report.failures for report in publisher.close(HANG_S)] == [{}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hindrance", ["backlog", "outage"])
 def test_only_a_version_that_is_really_missing_makes_a_dead_letter(desk, broker, monkeypatch, hindrance):
     def handler(change, ctx):
@@ -66,6 +67,7 @@ def test_only_a_version_that_is_really_missing_makes_a_dead_letter(desk, broker,
     assert desk.effects()[-2:] == ["a1", "a2"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["wait queue", "broker"])
 def test_the_patience_outlasts_a_limit_for_which_the_missing_version_waits(desk, broker, monkeypatch, place):
     is_keyed = place == "broker"  # without keys, the early version does not wait behind the missing one
@@ -83,6 +85,7 @@ def test_the_patience_outlasts_a_limit_for_which_the_missing_version_waits(desk,
     assert desk.effects()[-2:] == ["a1", "a2"]
 
 
+@pytest.mark.slow
 @kinds
 @pytest.mark.parametrize("numbers", [{"rate": "1/h"}, {"rate": "1/h", "running": 1}], ids=["rate", "running"])
 def test_an_early_or_old_version_takes_no_slot(desk, kind, numbers):

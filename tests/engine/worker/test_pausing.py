@@ -72,6 +72,7 @@ def wait_until_still(worker: Worker) -> None:
     until(lambda: not look(worker, lambda in_flight: in_flight.unsettled_work()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("store", "effects"),
     [pytest.param("postgresql", effects, marks=pytest.mark.needs("postgresql")) for effects in (False, True)]
@@ -91,6 +92,7 @@ def test_fetched_messages_wait_for_the_end_of_a_pause(desk: Desk, broker: Memory
     assert mailing.runs == [(id, 1) for id in IDS]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", ["aaaaa", "abcde"])
 def test_leased_retries_wait_for_the_end_of_a_pause(desk: Desk, broker: MemoryBroker, keys: str) -> None:
     def fail(event: Placed, ctx: Any) -> None:

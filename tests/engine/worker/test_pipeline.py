@@ -55,6 +55,7 @@ def trips(monkeypatch: pytest.MonkeyPatch) -> list[None]:
     return counted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("pipeline", "writes_max", "expected"), [(False, 1000, 102), (True, 1000, 3), (True, 40, 7)])
 def test_the_round_trips_of_a_hundred_messages(
     pg: Desk,
@@ -151,6 +152,7 @@ def returns_its_cursor(db: Any, name: str, id: str) -> Any:
     return db.execute(NOTE, (name, id, 1))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "act",
     [
@@ -233,6 +235,8 @@ async def test_a_failed_or_slow_write_of_a_coroutine_is_charged_to_its_own_messa
     assert pg.rows("message_id, attempts", "dead_letters") == [(BAD, 1)]
 
 
+@pytest.mark.slow
+@pytest.mark.alone
 def test_a_write_that_hangs_is_charged_to_its_own_message(pg: Desk) -> None:
     def handler(event: Placed, ctx: Any) -> None:
         ctx.connection.execute(SLEEP, (pg.service.name, event.order, 100 * (event.order == BAD)))
@@ -358,6 +362,7 @@ def test_writes_after_an_emitted_event_are_collected(pg: Desk) -> None:
     assert [type(cursor) is QueuedWriteDummyCursor for cursor in cursors] == [False] + [True] * 11
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sql", "options", "collected"),
     [

@@ -78,6 +78,8 @@ def test_a_connection_that_is_lost_amid_the_writes_costs_no_attempt(pg: Desk) ->
     assert pg.effects() == IDS
 
 
+@pytest.mark.slow
+@pytest.mark.alone
 def test_a_handler_that_is_silent_for_too_long_is_charged_even_after_many_writes(pg: Desk) -> None:
     """Its session is ended while the writes still wait to be sent, which must not pass for an outage."""
 
@@ -100,6 +102,8 @@ def test_a_handler_that_is_silent_for_too_long_is_charged_even_after_many_writes
     assert pg.rows("message_id, attempts, reason", "dead_letters") == [(BAD, 1, "handler_timeout")]
 
 
+@pytest.mark.slow
+@pytest.mark.alone
 @pytest.mark.parametrize("reads", [False, True], ids=["sent after the handlers", "sent by a read"])
 def test_writes_that_are_only_too_slow_together_do_not_end_the_process(
     pg: Desk,

@@ -93,6 +93,7 @@ def test_pipelined_writes_are_sent_together(desk, monkeypatch):
     assert sent[0] >= 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["returns", "raises", "fails a statement"])
 def test_what_a_handler_leaves_reaches_no_other_client(desk, ending):
     def handler(event, ctx):
@@ -145,6 +146,7 @@ def test_what_is_left_while_reading_reaches_no_other_client(desk):
     assert one_by_one(desk.declare(handler, effects=True), 1) == ["processed"]
 
 
+@pytest.mark.slow
 def test_a_handlers_session_lock_lasts_through_the_commit_and_ends_if_that_fails(pg_database, behind):
     prepared(pg_database)
     desk = behind(pg_database)
@@ -160,6 +162,7 @@ def test_a_handlers_session_lock_lasts_through_the_commit_and_ends_if_that_fails
     assert "locks: ExclusiveLock 4294967295 4294967289, ShareLock 4294967295 2" in error
 
 
+@pytest.mark.slow
 def test_a_reset_keeps_the_connections_encoding_and_name(latin1_database, behind):
     prepared(latin1_database)
     desk, found = behind(latin1_database), []
@@ -175,6 +178,7 @@ def test_a_reset_keeps_the_connections_encoding_and_name(latin1_database, behind
     assert found[0][0] == "UTF8"
 
 
+@pytest.mark.slow
 def test_the_databases_settings_are_corrected_for_our_statements_only(pg_database, behind):
     prepared(pg_database)
     with psycopg.connect(pg_database, autocommit=True) as db:
@@ -255,6 +259,7 @@ def killed_elsewhere(desk, *, lease_s, age_s=0.0):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("inbox", [True, False])
 def test_a_crash_is_charged_although_nobody_has_watched_the_heartbeat_since(desk, inbox):
     desk.declare(lambda event, ctx: desk.note(ctx), retry=Retry(crashes=1), inbox=inbox)
@@ -281,6 +286,7 @@ def test_options_in_the_url_are_explained(desk):
         open_store(f"{desk.store.url}?options=-c%20role%3Dshop").connect()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_full_pool_does_not_keep_a_new_connection_waiting(pooled, pg_store, is_async):
     url = pooled(pg_store.url, size=1, opened=1)
@@ -291,6 +297,7 @@ def test_a_full_pool_does_not_keep_a_new_connection_waiting(pooled, pg_store, is
             asyncio.run(store.connect_async()) if is_async else store.connect()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("waits_in", ["python", "a statement"])
 def test_the_transaction_of_a_handler_that_has_run_out_of_time_is_ended(desk, waits_in):
     stuck, may_return = [], threading.Event()

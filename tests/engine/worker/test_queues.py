@@ -140,6 +140,7 @@ def read_out(desk: Desk, broker: Broker, channel: Any, queue: str) -> None:
     until(nothing_was_left)
 
 
+@pytest.mark.slow
 def test_a_killed_worker_loses_nothing_and_repeats_nothing(
     amqp_url: str, desk: Desk, broker: Broker, channel: Any, queue: str
 ) -> None:
@@ -160,6 +161,7 @@ def test_a_killed_worker_loses_nothing_and_repeats_nothing(
     assert sorted(desk.effects()) == ids(range(count))
 
 
+@pytest.mark.slow
 def test_what_was_not_acknowledged_comes_again_and_has_no_second_effect(
     desk: Desk, broker: Broker, channel: Any, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -174,6 +176,7 @@ def test_what_was_not_acknowledged_comes_again_and_has_no_second_effect(
     assert sorted(desk.effects()) == ids(range(20))
 
 
+@pytest.mark.slow
 def test_a_failed_handler_is_parked_and_retried_while_others_go_on(
     desk: Desk, broker: Broker, channel: Any, queue: str
 ) -> None:
@@ -195,6 +198,7 @@ def test_a_failed_handler_is_parked_and_retried_while_others_go_on(
     assert dict(desk.attempts())["m3"] > 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["classic"], indirect=True)
 def test_a_message_without_an_id_is_a_dead_letter_that_says_what_to_declare(
     desk: Desk, broker: Broker, channel: Any, queue: str
@@ -209,6 +213,7 @@ def test_a_message_without_an_id_is_a_dead_letter_that_says_what_to_declare(
     assert "format=ForeignJson(" in error
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["classic"], indirect=True)
 def test_a_message_of_a_type_without_handler_is_a_dead_letter(desk: Desk, broker: Broker, channel: Any, queue: str) -> None:
     """A queue forgets what is acknowledged. Without ``type`` a message has the queue's name as its type."""
@@ -224,6 +229,7 @@ def test_a_message_of_a_type_without_handler_is_a_dead_letter(desk: Desk, broker
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["classic"], indirect=True)
 def test_the_body_tells_messages_without_an_id_apart(desk: Desk, broker: Broker, channel: Any, queue: str) -> None:
     desk.declare(
@@ -239,6 +245,7 @@ def test_the_body_tells_messages_without_an_id_apart(desk: Desk, broker: Broker,
     assert len(desk.effects()) == 2
 
 
+@pytest.mark.slow
 def test_a_queue_that_is_deleted_and_made_again_is_read_on(
     desk: Desk, broker: Broker, channel: Any, queue: str, kind: str
 ) -> None:
@@ -262,6 +269,7 @@ def losses(desk: Desk) -> list[str]:
     return [(json.loads(detail) if isinstance(detail, str) else detail)["topic"] for (detail,) in found]
 
 
+@pytest.mark.slow
 def test_a_queue_that_is_declared_anew_at_once_is_reported_as_lost(
     desk: Desk, broker: Broker, channel: Any, queue: str, kind: str
 ) -> None:
@@ -278,6 +286,7 @@ def test_a_queue_that_is_declared_anew_at_once_is_reported_as_lost(
         until(lambda: set(losses(desk)) == {f"queue:{queue}"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["classic"], indirect=True)
 def test_a_queue_that_another_program_reads_exclusively_is_a_trouble(
     desk: Desk, broker: Broker, channel: Any, queue: str, monkeypatch: pytest.MonkeyPatch
@@ -322,6 +331,7 @@ class Reader:
         return len(self.got)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["quorum"], indirect=True)
 @pytest.mark.parametrize("last_kind", ["classic", "quorum"])
 def test_a_reader_that_holds_messages_of_a_recreated_queue_gets_and_keeps_the_new_ones(
@@ -350,6 +360,7 @@ def single(channel: Any, topic_prefix: str) -> Iterator[str]:
     channel.queue_delete(name)
 
 
+@pytest.mark.slow
 def test_a_queue_with_a_single_active_consumer_is_read_also_after_it_is_recreated(
     broker: Broker, channel: Any, single: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -363,6 +374,7 @@ def test_a_queue_with_a_single_active_consumer_is_read_also_after_it_is_recreate
     reader.subscription.close()
 
 
+@pytest.mark.slow
 def test_a_recreation_while_the_prefetch_count_changes_loses_nothing_in_silence(
     broker: Broker, channel: Any, single: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -387,6 +399,7 @@ def test_a_recreation_while_the_prefetch_count_changes_loses_nothing_in_silence(
             assert found or until(lambda: reading.poll(1, 0.1) or reading.topic_ids())
 
 
+@pytest.mark.slow
 def test_an_idle_reader_subscribes_to_a_queue_that_is_recreated_repeatedly(
     broker: Broker, channel: Any, single: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -402,6 +415,7 @@ def test_an_idle_reader_subscribes_to_a_queue_that_is_recreated_repeatedly(
     reader.subscription.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cancelled", ["own", "other"])
 def test_a_classic_queue_goes_on_delivering_when_its_active_consumer_is_cancelled(
     broker: Broker, channel: Any, single: str, cancelled: str, monkeypatch: pytest.MonkeyPatch
@@ -433,6 +447,7 @@ def reader_after_a_pause(broker: Broker, queue: str) -> Reader:
     return reader
 
 
+@pytest.mark.slow
 def test_a_quorum_queue_that_becomes_a_classic_queue_during_a_pause_goes_on_delivering(
     broker: Broker, channel: Any, single: str
 ) -> None:
@@ -446,6 +461,7 @@ def test_a_quorum_queue_that_becomes_a_classic_queue_during_a_pause_goes_on_deli
     reader.subscription.close()
 
 
+@pytest.mark.slow
 def test_a_queue_that_becomes_a_stream_during_a_pause_is_refused(
     broker: Broker, channel: Any, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -513,6 +529,7 @@ def test_a_stopping_reader_that_holds_messages_leaves_the_rest_to_others(broker:
     other.subscription.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["quorum"], indirect=True)
 def test_no_acknowledgement_of_a_backlog_is_lost(broker: Broker, channel: Any, queue: str) -> None:
     """The server holds back a burst of acknowledgements, and discards them if their channel closes."""
@@ -530,6 +547,7 @@ def test_no_acknowledgement_of_a_backlog_is_lost(broker: Broker, channel: Any, q
     reader.subscription.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["quorum"], indirect=True)
 def test_a_reader_that_holds_many_batches_needs_one_channel(
     broker: Broker, channel: Any, queue: str, monkeypatch: pytest.MonkeyPatch
@@ -603,6 +621,7 @@ def test_a_poll_does_not_wait_for_a_message_that_is_slow_to_arrive(amqp_url: str
         reader.subscription.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 7])
 def test_a_reader_with_few_channels_gives_no_message_back(
     amqp_url: str, desk: Desk, channel: Any, topic_prefix: str, count: int, request: pytest.FixtureRequest

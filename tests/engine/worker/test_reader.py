@@ -20,6 +20,8 @@ from tests.engine.worker.looking import assigned, paused, unacknowledged
 from tests.engine.worker.working import lag, publish, working
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 
 class Process:
     def __init__(self, stack, url):

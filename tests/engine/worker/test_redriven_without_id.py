@@ -19,6 +19,8 @@ from bothends.testing import Harness
 from bothends.testing.clock import table
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 TOPIC = "foreign.things"
 
 

@@ -50,6 +50,7 @@ def test_discarding_a_conflict_leaves_the_original_and_its_key_alone(desk: Desk)
     assert desk.rows("id, cast(state as text)", "inbox") == [("1", "d"), ("2", "k")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verb", [discard, redrive])
 @pytest.mark.parametrize("then", ["hold", "pass"])
 def test_a_later_dead_letter_does_not_free_a_key_that_an_earlier_one_holds(desk: Desk, verb: Any, then: Any) -> None:
@@ -86,6 +87,7 @@ def test_a_discarded_message_stays_discarded_when_its_dead_letter_is_purged(desk
     assert desk.deliver(desk.record("1")) == ["duplicate"]
 
 
+@pytest.mark.slow
 def test_a_result_that_an_operator_has_mistyped_can_be_corrected(desk: Desk) -> None:
     desk.declare(lambda placed, ctx: ctx.once("charge", lost_answer, result=int), effects=True)
     desk.deliver(desk.record("1"))
@@ -156,6 +158,7 @@ def test_a_body_that_is_replaced_while_the_old_one_runs_gets_its_run(desk: Desk)
     assert desk.effects() == ["1", "2"]
 
 
+@pytest.mark.slow
 def test_a_lease_is_not_valid_again_when_its_key_waits_a_second_time(desk: Desk) -> None:
     def another_worker() -> None:
         assert desk.retry_keys() == [("1", "processed"), ("2", "processed")]
@@ -168,6 +171,7 @@ def test_a_lease_is_not_valid_again_when_its_key_waits_a_second_time(desk: Desk)
     assert letters(desk) == []  # a redrive would handle message 1 twice
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reason", ["conflict", "skipped"])
 def test_a_handler_may_give_any_reason(desk: Desk, reason: str) -> None:
     def handler(placed: Placed) -> None:
@@ -189,6 +193,7 @@ def test_a_message_that_is_given_the_id_of_another_is_not_dropped(desk: Desk) ->
         assert desk.retry_keys() == [(id, outcome)]
 
 
+@pytest.mark.slow
 def test_a_redriven_message_that_is_handled_in_another_way_closes_its_dead_letter(desk: Desk) -> None:
     refusing(desk, {"1"})
     assert desk.deliver(desk.record("1")) == ["dead"]

@@ -98,6 +98,7 @@ def test_an_ordinary_handler_is_repeated_at_once(desk: Desk, broker: MemoryBroke
     assert int(times[-1] - times[0]) == 0
 
 
+@pytest.mark.slow
 @real_time
 @pytest.mark.parametrize("is_async", [False, True], ids=["plain", "coroutine"])
 def test_a_stop_does_not_wait_for_the_pause(

@@ -18,6 +18,8 @@ from tests.engine.worker.looking import assigned, paused
 from tests.engine.worker.working import publish, working
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def desk(pg_database: str) -> Iterator[Desk]:

@@ -20,6 +20,8 @@ from tests.engine.worker.test_resting import until_it_rests
 from tests.engine.worker.working import Run, publish, working
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 PARTITIONS = 2
 KAFKA, MQTT = (pytest.param(name, marks=pytest.mark.needs(name)) for name in ("kafka", "mqtt"))
 on_both = pytest.mark.parametrize("place", [KAFKA, MQTT], indirect=True)

@@ -64,6 +64,7 @@ WAYS: dict[str, Callable[[Any], Any]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_a_coroutine_that_a_decorator_hides_is_awaited(desk: Desk, way: str) -> None:
     async def handler(event: Placed, ctx: AsyncContext[Any]) -> None:
@@ -120,6 +121,7 @@ async def left_to_a_task(event: Any, ctx: Any, call_next: Any) -> None:
     await asyncio.sleep(0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("middleware", [returned, dropped, left_to_a_task])
 async def test_middleware_that_does_not_await_the_handler_is_an_error_that_says_so(desk: Desk, middleware: Any) -> None:
     async def handler(event: Placed, ctx: AsyncContext[Any]) -> None:

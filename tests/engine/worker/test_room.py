@@ -31,6 +31,7 @@ def broker() -> Iterator[Broker]:
     broker.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "room", [ParkedMessageLimits(messages=20), ParkedMessageLimits(bytes=20 * 100)], ids=["messages", "bytes"]
 )

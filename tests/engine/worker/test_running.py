@@ -118,6 +118,7 @@ def notes(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> list[Any]:
     return sent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("effects", [False, True], ids=["transaction", "effects"])
 @pytest.mark.parametrize("kind", ["plain", "coroutine"])
 def test_a_message_that_runs_alone_is_seen_without_a_statement_more(
@@ -145,6 +146,7 @@ def test_a_message_that_runs_alone_is_seen_without_a_statement_more(
         assert notes == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["plain", "coroutine"])
 def test_of_a_batch_the_slow_message_is_named(desk: Desk, broker: Broker, kind: str) -> None:
     gate = Gate()
@@ -161,6 +163,7 @@ def test_of_a_batch_the_slow_message_is_named(desk: Desk, broker: Broker, kind: 
     assert not list(Path(desk.store.url.removeprefix("sqlite:///")).parent.glob("*-running*"))
 
 
+@pytest.mark.slow
 def test_a_long_call_is_stored_once(desk: Desk, broker: Broker, notes: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
     gate, turns, store = Gate(), list[None](), SlowHandlerRecorder.store_changes
     monkeypatch.setattr(SlowHandlerRecorder, "store_changes", lambda *given: (store(*given), turns.append(None)))
@@ -175,6 +178,7 @@ def test_a_long_call_is_stored_once(desk: Desk, broker: Broker, notes: list[Any]
         assert notes == []
 
 
+@pytest.mark.slow
 def test_quick_handlers_cost_no_statement(
     desk: Desk, broker: Broker, notes: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -189,6 +193,7 @@ def test_quick_handlers_cost_no_statement(
     assert notes == []
 
 
+@pytest.mark.slow
 def test_the_call_of_a_batch_handler_is_one_run(desk: Desk, broker: Broker) -> None:
     gate = Gate()
     desk.declare_batch(gate.batch, timeout_s=HANG_S)
@@ -208,6 +213,7 @@ def test_a_task_is_called_by_its_name(desk: Desk) -> None:
     assert [one.call for one in found] == [StartMarkerCallInfo("orders", "t1", "shop.tasks.mail", None, 1)]
 
 
+@pytest.mark.slow
 def test_a_retry_has_its_attempt(desk: Desk, broker: Broker) -> None:
     gate = Gate()
 
@@ -222,6 +228,7 @@ def test_a_retry_has_its_attempt(desk: Desk, broker: Broker) -> None:
         assert brief(desk) == [("slow", "o1", "order.placed", 3, 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("messages", [[("slow", "o")], ONE_KEY[:3]], ids=["alone", "batch"])
 def test_a_thread_that_was_given_up_is_no_run(desk: Desk, broker: Broker, messages: list[tuple[str, str]]) -> None:
     gate = Gate()
@@ -238,6 +245,7 @@ def test_a_thread_that_was_given_up_is_no_run(desk: Desk, broker: Broker, messag
         assert seen(desk) == []
 
 
+@pytest.mark.slow
 @on_postgresql
 def test_a_thousand_calls_in_flight(desk: Desk, broker: Broker, notes: list[Any]) -> None:
     gate = Gate()
@@ -263,6 +271,7 @@ def test_the_pulse_leaves_the_start_marker_alone(desk: Desk, broker: Broker, mon
     until(lambda: not desk.sql("select from bothends.sessions where call like '%slow%'"))
 
 
+@pytest.mark.slow
 def test_a_note_that_fails_is_tried_again_and_harms_no_handler(
     desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -31,6 +31,7 @@ def noting(desk: Desk, what: object) -> str:
     return f"insert into log (consumer, id) values ('{desk.service.name}', '{what}')"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["sync", "async", "batch"])
 async def test_a_handler_that_changes_its_event_gets_the_original_again(desk: Desk, kind: str) -> None:
     def handler(priced: Priced, ctx: Any) -> Any:
@@ -121,6 +122,7 @@ async def test_a_task_that_a_failed_gather_leaves_behind_has_no_effect(desk: Des
     assert "after the handler has returned" in str(ended)
 
 
+@pytest.mark.slow
 async def test_a_call_that_has_not_begun_when_its_handler_ends_is_not_made(desk: Desk) -> None:
     """It would come after its message is dead, and after the calls of later messages of its key."""
     asks, go, tasks, calls = asyncio.Event(), asyncio.Event(), list[Any](), list[str]()
@@ -150,6 +152,7 @@ async def test_a_call_that_has_not_begun_when_its_handler_ends_is_not_made(desk:
     assert "after the handler has returned" in str(ended)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("inbox", [True, False])
 def test_a_commit_in_sql_commits_nothing_in_a_retry_either(desk: Desk, inbox: bool) -> None:
     def handler(placed: Placed, ctx: Any) -> None:

@@ -102,6 +102,7 @@ def ids_too(desk: Desk) -> None:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_an_event_emitted_in_a_savepoint_that_is_rolled_back_is_not_published(desk: Desk, way: str) -> None:
     check(desk, WAYS[way], lambda ctx, order: ctx.emit(Booked(order)))
@@ -123,6 +124,7 @@ ADDING: dict[str, Callable[[Desk], Callable[[Any, str], Any]]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("adding", ADDING)
 def test_an_event_added_in_a_savepoint_that_is_rolled_back_is_not_published(desk: Desk, adding: str, way: str) -> None:
@@ -253,6 +255,7 @@ async def check_async(desk: Desk, savepoint: Callable[[Any], Any], emit: Callabl
     assert await run(desk, desk.record("1", "a"), desk.record("2", "b")) == ["processed"] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ASYNC_WAYS)
 async def test_a_coroutines_event_in_a_savepoint_that_is_rolled_back_is_not_published(desk: Desk, way: str) -> None:
     await check_async(desk, ASYNC_WAYS[way], lambda ctx, order: ctx.emit(Booked(order)))
@@ -272,6 +275,7 @@ ASYNC_ADDING: dict[str, Callable[[Desk], Callable[[Any, str], Any]]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ASYNC_WAYS)
 @pytest.mark.parametrize("adding", ASYNC_ADDING)
 async def test_what_a_coroutine_adds_in_a_savepoint_that_is_rolled_back_is_not_published(

@@ -90,6 +90,7 @@ def redrive_one(desk: Desk, id: str) -> None:
     drain(desk)
 
 
+@pytest.mark.slow
 @kinds
 @with_and_without_keys
 def test_early_versions_wait_and_old_ones_are_ignored(desk: Desk, kind: str, keyed: bool) -> None:
@@ -107,6 +108,7 @@ def test_early_versions_wait_and_old_ones_are_ignored(desk: Desk, kind: str, key
     assert desk.rows("id", "parked") == desk.rows("key", "blocked_keys") == []
 
 
+@pytest.mark.slow
 @kinds
 @with_and_without_keys
 def test_a_gap_behind_a_retry_lets_the_missing_version_through(desk: Desk, kind: str, keyed: bool) -> None:
@@ -115,6 +117,7 @@ def test_a_gap_behind_a_retry_lets_the_missing_version_through(desk: Desk, kind:
     assert drain(desk, 5.0) == ["a1", "a2", "a3", "a4"]
 
 
+@pytest.mark.slow
 @kinds
 def test_a_passed_version_is_ignored_after_a_retry_and_a_redrive(desk: Desk, kind: str) -> None:
     called = declare(desk, kind, {"a1": OSError(), "a2": Permanent("no")}, gap="pass")
@@ -125,6 +128,7 @@ def test_a_passed_version_is_ignored_after_a_retry_and_a_redrive(desk: Desk, kin
     assert desk.rows("state", "dead_letters") == [("done",)]
 
 
+@pytest.mark.slow
 @kinds
 @pytest.mark.parametrize(("gap", "outcome"), [("wait", "parked"), ("dead", "dead")])
 def test_dead_letters_may_be_redriven_in_any_order(desk: Desk, kind: str, gap: str, outcome: str) -> None:
@@ -188,6 +192,7 @@ def test_declarations_that_could_not_keep_the_order_are_refused() -> None:
         consumer.handle(event("card", key="card", sequence="version")(card))(lambda _: None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("effects", [False, True])
 def test_coroutines_wait_for_a_gap_in_the_harness(store: Store, effects: bool) -> None:
     bank, seen = Service(f"bank-{effects:d}"), []
@@ -205,6 +210,7 @@ def test_coroutines_wait_for_a_gap_in_the_harness(store: Store, effects: bool) -
     assert seen == [1, 2, 3]
 
 
+@pytest.mark.slow
 @kinds
 def test_workers_that_compete_for_a_queue(pg_store: Store, amqp_url: str, topic_prefix: str, kind: str) -> None:
     ids, queue = [f"{account}{version}" for account in "abcde" for version in range(1, 9)], f"{topic_prefix}changes"
@@ -225,6 +231,7 @@ def test_workers_that_compete_for_a_queue(pg_store: Store, amqp_url: str, topic_
         assert sorted(desk.effects(), key=lambda id: id[0]) == ids
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("gap", ["wait", "pass", "dead"])
 def test_the_explorer_raises_no_false_alarm(gap: Any) -> None:
     def start(db: Any) -> None:
@@ -245,6 +252,7 @@ def test_the_explorer_raises_no_false_alarm(gap: Any) -> None:
     assert report.ok, str(report)
 
 
+@pytest.mark.slow
 @kinds
 def test_patience_does_not_end_while_the_next_version_waits_for_its_run(desk: Desk, kind: str) -> None:
     declare(desk, kind)
@@ -258,6 +266,7 @@ def test_patience_does_not_end_while_the_next_version_waits_for_its_run(desk: De
     assert desk.rows("message_id", "dead_letters") == [("a7",)]
 
 
+@pytest.mark.slow
 def test_patience_does_not_end_while_the_next_version_is_retried(desk: Desk) -> None:
     declare(desk, "plain", {"a1": OSError()}, retry=Retry(first_s=10_000, cap_s=10_000))
     desk.deliver(*records(desk, "a2 a1", keyed=True))
@@ -266,6 +275,7 @@ def test_patience_does_not_end_while_the_next_version_is_retried(desk: Desk) -> 
     assert drain(desk, 10_000.0) == ["a1", "a2"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("absence", ["stopped", "paused"])
 def test_patience_does_not_count_time_in_which_nothing_was_read(desk: Desk, absence: str) -> None:
     declare(desk, "plain")
@@ -289,6 +299,7 @@ def test_patience_does_not_count_time_in_which_nothing_was_read(desk: Desk, abse
     assert desk.rows("message_id", "dead_letters") == [("b2",)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by_gap", [True, False], ids=["dead by a gap", "dead under its key"])
 def test_a_careful_redrive_job_reaches_the_version_that_the_others_wait_for(desk: Desk, by_gap: bool) -> None:
     declare(desk, "plain", gap="dead")

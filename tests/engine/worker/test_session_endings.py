@@ -50,6 +50,7 @@ def before_the_commit(session: Session, row: Stock) -> None:
     session.add(Stock(sku=f"{row.sku}-first", amount=1))
 
 
+@pytest.mark.slow
 @BOTH
 @pytest.mark.parametrize("body", [closed, in_an_open_savepoint, after_a_flush, before_the_commit])
 async def test_a_row_is_committed(desk: Desk, is_async: bool, body: Any) -> None:
@@ -57,6 +58,7 @@ async def test_a_row_is_committed(desk: Desk, is_async: bool, body: Any) -> None
     assert amount(desk, desk.service.name) == [(1,)]
 
 
+@pytest.mark.slow
 @BOTH
 @pytest.mark.parametrize("mode", ["create_savepoint", "control_fully"])
 async def test_the_factorys_way_to_join_a_transaction_changes_nothing(desk: Desk, is_async: bool, mode: str) -> None:

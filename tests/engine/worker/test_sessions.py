@@ -98,6 +98,7 @@ def test_session_commit_only_flushes_and_warns_once(desk: Desk, sku: str) -> Non
     assert amount(desk, f"{sku}-bad") == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", ["factory", "session"])
 def test_an_after_commit_listener_is_not_called_and_the_worker_warns_once(desk: Desk, sku: str, target: str, caplog) -> None:
     called: list[Session] = []
@@ -282,6 +283,7 @@ async def test_async_sessions_and_a_failure_among_them(desk: Desk, sku: str) -> 
     assert desk.sql(f"select count(*) from {desk.table('outbox')} where source = :s", s=desk.service.name) == [(2,)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [asyncio.CancelledError, TimeoutError, RecursionError, SystemExit, KeyboardInterrupt])
 async def test_what_a_coroutine_raises_is_its_own_failure(desk: Desk, error: type[BaseException]) -> None:
     async def handler(event: Placed, ctx: AsyncContext[Any]) -> None:
@@ -304,6 +306,7 @@ async def test_a_coroutine_that_takes_too_long_is_cancelled(desk: Desk) -> None:
     assert desk.rows("id, attempts, reason", "parked") == [("2", 1, "handler_timeout")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["commit", "rollback", "close"])
 async def test_a_coroutine_that_ends_the_transaction(desk: Desk, way: str) -> None:
     async def handler(event: Placed, ctx: AsyncContext[Any]) -> None:

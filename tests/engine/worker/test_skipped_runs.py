@@ -10,6 +10,8 @@ from bothends.engine.handling.transactions.delivery import ParkInWaitQueueDecisi
 from bothends.engine.handling.transactions.gates import AdmissionGate
 from tests.features.requests.test_expired_requests import Cancel
 
+pytestmark = pytest.mark.slow
+
 
 class Closed(AdmissionGate):
     def set_aside(self, config, deliveries):

@@ -41,6 +41,7 @@ def forward(desk: Desk, seconds: float) -> None:
     desk.run(earlier(desk.store, "effects", ["lease_until"], seconds))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("worker", "after", "kept"),
     [("a", 0.75, True), ("b", 0.75, False), ("a", 2.5, False)],

@@ -83,6 +83,7 @@ def is_running(pid):
     return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["to_thread", "own executor", "gather", "shielded call", "raises Transient"])
 async def test_the_retry_waits_for_a_function_on_a_thread(desk, broker, export, monkeypatch, how):
     monkeypatch.setattr("bothends.engine.worker.abandoned_threads._GRACE_S", 10 * HANG_S)
@@ -119,6 +120,7 @@ async def test_the_retry_waits_for_a_function_on_a_thread(desk, broker, export, 
     assert desk.rows("id", "dead_letters") == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("effects", [True, False])
 async def test_a_function_on_a_thread_keeps_its_slot_and_retires_the_process(desk, broker, export, monkeypatch, effects):
     monkeypatch.setattr("bothends.engine.worker.abandoned_threads._GRACE_S", 0.1)
@@ -154,6 +156,7 @@ async def test_a_stuck_function_makes_a_dead_letter_if_the_process_cannot_retire
         assert "a function or call that it has started has not ended" in desk.rows("error", "dead_letters")[0][0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["await", "gather"])
 async def test_the_result_of_a_call_on_a_thread_is_stored_after_the_timeout(desk, broker, export, how):
     results, cancelled = [], []
@@ -180,6 +183,7 @@ async def test_the_result_of_a_call_on_a_thread_is_stored_after_the_timeout(desk
     assert (results, export.seen) == ([(7, 2)], ["began", "ended"])
 
 
+@pytest.mark.slow
 @only_sqlite
 @pytest.mark.parametrize("effects", [True, False])
 @pytest.mark.parametrize("how", ["asyncio", "finished task", "to_thread", "run_in_executor"])
@@ -226,6 +230,7 @@ async def test_programs_end_with_a_timed_out_attempt_but_not_with_a_successful_o
             await (asyncio.to_thread(shell.wait) if isinstance(shell, subprocess.Popen) else shell.communicate())
 
 
+@pytest.mark.slow
 @only_sqlite
 @pytest.mark.parametrize("how", ["task", "task in a call", "function"])
 async def test_a_shared_clients_background_work_outlasts_the_attempt_that_started_it(desk, broker, export, monkeypatch, how):
@@ -269,6 +274,7 @@ async def test_a_shared_clients_background_work_outlasts_the_attempt_that_starte
     assert (retried, is_program_running, outcomes) == ([True], True, [None])
 
 
+@pytest.mark.slow
 @only_sqlite
 async def test_a_command_that_a_shell_on_a_thread_begins_after_the_timeout_ends(desk, broker, export):
     programs = []

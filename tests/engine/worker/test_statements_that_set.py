@@ -34,6 +34,7 @@ OTHERS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("text", "sets"), [*((text, True) for text in SETTING), *((text, False) for text in OTHERS)])
 def test_a_statement_that_changes_settings_is_known_by_its_text(text: str, sets: bool) -> None:
     assert _classify_statement(text)[0] == sets

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+import pytest
+
 from bothends import Retry
 from bothends.base.system import processes
 from bothends.engine.handling.running.runner import SyncHandlerRunner
@@ -86,6 +88,7 @@ def test_a_killer_in_a_batch_is_found_alone_and_is_dead_after_three_deaths(desk:
     assert desk.rows("id", "runs") == []
 
 
+@pytest.mark.slow
 def test_without_an_inbox_a_killer_is_found_although_an_earlier_release_has_handled_it(desk: Desk) -> None:
     desk.declare(lambda event, ctx: desk.note(ctx))
     record = desk.record("1")

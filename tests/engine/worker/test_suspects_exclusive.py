@@ -96,6 +96,7 @@ def test_a_slow_suspect_lapses_and_others_run_beside_it(shop: Shop) -> None:
     assert shop.slow.rows("id", "runs") == []
 
 
+@pytest.mark.slow
 def test_two_deaths_after_a_lapse_are_charged_to_no_message_and_the_third_run_never_lapses(shop: Shop) -> None:
     for lapses in (1, 2):
         run = shop.start()

@@ -78,6 +78,7 @@ RETURNING = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", RUNNING)
 def test_a_decorator_that_runs_the_coroutine_makes_a_synchronous_handler(way):
     async def handler(placed, ctx):
@@ -87,6 +88,7 @@ def test_a_decorator_that_runs_the_coroutine_makes_a_synchronous_handler(way):
     assert settled(service_with(wrapper if way.startswith("below") else functools.wraps(handler)(wrapper))) == ([], [(1,)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", RETURNING)
 def test_a_decorator_that_returns_the_coroutine_makes_an_asynchronous_handler(way):
     async def handler(placed, ctx):

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from bothends.core.begun import history_with_undone_run
 from bothends.stores.common import tasks
 from bothends.stores.steps import Sql, SqlResult, drive
 from tests.engine.worker.conftest import TOPIC, Desk
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_call_that_is_redriven_while_a_purge_looks_at_it_still_runs(desk: Desk) -> None:

@@ -14,6 +14,8 @@ from tests.engine.worker.conftest import TOPIC
 from tests.engine.worker.test_lending import Process, handled
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def process(desk):

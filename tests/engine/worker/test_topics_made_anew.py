@@ -17,7 +17,7 @@ from tests.engine.worker.looking import assigned
 from tests.engine.worker.working import fast_time, publish, working
 from tests.waiting import HANG_S, until
 
-pytestmark = fast_time
+pytestmark = [fast_time, pytest.mark.slow]
 
 
 @pytest.fixture(params=[pytest.param("kafka", marks=pytest.mark.needs("kafka")), "embedded", "memory"])

@@ -121,6 +121,7 @@ def test_what_comes_after_the_end_waits_with_it(desk: Desk) -> None:
     assert desk.effects() == ["1", "2"]
 
 
+@pytest.mark.slow
 def test_no_death_of_a_transaction_that_takes_too_long_loses_or_doubles_an_effect(desk: Desk) -> None:
     timed(desk, 0.06)
     records = [desk.record(str(n), f"k{n}") for n in range(6)]
@@ -153,6 +154,7 @@ def _live_until_killed(url: str, service: str) -> None:
     runner.drive(FetchedBatchProcessor(runner.config, desk.read(*_four_records(desk))).commands())
 
 
+@pytest.mark.slow
 def test_a_process_that_is_killed_between_the_end_and_its_commit(desk: Desk) -> None:
     timed(desk, 0.06)
     records = _four_records(desk)
@@ -276,6 +278,7 @@ def test_duplicates_after_a_restart_share_batches_and_slow_messages_do_not(desk:
     ]
 
 
+@pytest.mark.slow
 @fast_time
 def test_the_work_goes_on_if_the_search_for_duplicates_fails(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     known = type(desk.store.inbox).known
@@ -300,6 +303,7 @@ def test_a_message_that_was_wrongly_expected_to_be_a_duplicate_runs(desk: Desk, 
     assert sum(batch.get("processed", 0) for batch in replay(desk)) == 3
 
 
+@pytest.mark.slow
 @fast_time
 def test_a_crash_does_not_make_suspects_of_known_duplicates(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     mark_start, marked = type(desk.store.inbox).mark_start, []

@@ -21,7 +21,7 @@ from tests.engine.worker.conftest import Desk, prepared
 from tests.engine.worker.working import Run, fast_time, publish
 from tests.waiting import until
 
-pytestmark = fast_time
+pytestmark = [fast_time, pytest.mark.slow]
 
 
 @pytest.fixture

@@ -81,6 +81,7 @@ async def deliver(desk: Desk, *records: Any) -> list[str]:
     return [d.outcome.value for d in deliveries if d.outcome]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("called", CALLS)
 async def test_a_forgotten_await_fails_the_run_and_is_named(desk: Desk, called: str) -> None:
     async def handler(event: Placed, ctx: Any) -> None:
@@ -112,6 +113,7 @@ async def test_a_statement_that_a_task_still_runs_fails_the_run(desk: Desk) -> N
     assert desk.effects() == []
 
 
+@pytest.mark.slow
 async def test_coroutines_that_are_awaited_together_are_fine(desk: Desk) -> None:
     async def handler(event: Placed, ctx: Any) -> None:
         await asyncio.gather(*[ctx.connection.execute("select 1") for _ in range(300)])
@@ -133,6 +135,7 @@ async def fails_and_names(desk: Desk, forget: Any, called: str) -> None:
     assert desk.effects() == ["2"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("called", FORGETFUL)
 async def test_what_a_session_or_connection_hands_on_must_be_awaited_too(desk: Desk, called: str) -> None:
     await fails_and_names(desk, FORGETFUL[called], called)
@@ -204,6 +207,7 @@ OWN: dict[str, tuple[str, Callable[[Any], Any]]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("given", OWN)
 async def test_an_own_coroutine_that_got_a_part_of_the_run_must_be_awaited(desk: Desk, given: str) -> None:
     async def forget(ctx: Any) -> None:

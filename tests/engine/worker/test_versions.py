@@ -41,6 +41,7 @@ def published(desk: Desk, id: str, added: object) -> Record:
     return desk.record(id, body=row.body, version=row.version, headers=row.headers)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["sync", "async", "batch"])
 def test_each_consumer_gets_each_event_once_in_its_own_version(kind: str) -> None:
     service = Service("orders")
@@ -81,6 +82,7 @@ def test_a_tombstone_reaches_old_and_new_consumers(desk: Desk, known: Any) -> No
     assert desk.declare(lambda _: None, event=known).deliver(published(desk, "1", Tombstone(V3, key="o1"))) == ["processed"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("function", "said"),
     [
@@ -199,6 +201,7 @@ def refuse(event: Any) -> None:
     raise Permanent(f"no {event}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", ["renamed", "beside", "avro", "avro-upcaster"])
 def test_an_error_does_not_quote_a_hidden_value_of_any_version(desk: Desk, case: str) -> None:
     avro = case.startswith("avro")

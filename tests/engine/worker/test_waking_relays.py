@@ -49,6 +49,7 @@ ADDING: dict[str, Callable[[Desk, Any], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ADDING)
 def test_only_a_transaction_with_events_wakes_them_and_only_once(desk: Desk, way: str) -> None:
     def handler(event: Placed, ctx: Any) -> None:
@@ -62,6 +63,7 @@ def test_only_a_transaction_with_events_wakes_them_and_only_once(desk: Desk, way
     assert seen == [2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ADDING)
 def test_a_failed_run_wakes_nobody_and_its_retry_does(desk: Desk, way: str) -> None:
     def handler(event: Placed, ctx: Any) -> None:

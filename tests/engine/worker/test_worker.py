@@ -37,6 +37,7 @@ def broker() -> Iterator[Broker]:
     broker.close()
 
 
+@pytest.mark.slow
 def test_everything_is_handled_once_and_acknowledged(desk: Desk, broker: Broker) -> None:
     desk.declare(lambda event, ctx: desk.note(ctx), concurrency=3)
     messages = [(str(n), f"k{n % 17}") for n in range(300)]
@@ -52,6 +53,7 @@ def test_everything_is_handled_once_and_acknowledged(desk: Desk, broker: Broker)
     assert desk.rows("id", "runs") == []
 
 
+@pytest.mark.slow
 def test_a_failing_key_waits_and_comes_back_in_order(desk: Desk, broker: Broker) -> None:
     fails = 2
 
@@ -88,6 +90,7 @@ def test_each_failed_run_is_told_with_its_error(desk: Desk, broker: Broker) -> N
     assert all("no such shelf" in f.error and f.fingerprint for f in failed)
 
 
+@pytest.mark.slow
 @real_time
 def test_coroutine_handlers_run_on_the_one_loop(desk: Desk, broker: Broker) -> None:
     loop = asyncio.new_event_loop()
@@ -114,6 +117,8 @@ def test_coroutine_handlers_run_on_the_one_loop(desk: Desk, broker: Broker) -> N
     loop.close()
 
 
+@pytest.mark.slow
+@pytest.mark.alone
 @real_time
 def test_a_sync_handler_that_is_stuck_is_abandoned_and_the_others_go_on(desk: Desk, broker: Broker) -> None:
     release = threading.Event()
@@ -136,6 +141,8 @@ def test_a_sync_handler_that_is_stuck_is_abandoned_and_the_others_go_on(desk: De
     assert not retirement.is_asked
 
 
+@pytest.mark.slow
+@pytest.mark.alone
 @real_time
 def test_handlers_that_ended_after_their_timeout_do_not_add_up_to_a_restart(desk: Desk, broker: Broker) -> None:
     retirement = Retirement()
@@ -155,6 +162,8 @@ def test_handlers_that_ended_after_their_timeout_do_not_add_up_to_a_restart(desk
     assert desk.rows("reason", "dead_letters") == [("handler_timeout",)] * (ABANDONED_MAX + 1)
 
 
+@pytest.mark.slow
+@pytest.mark.alone
 @real_time
 def test_with_four_stuck_handlers_the_process_retires(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.engine.worker.abandoned_threads._GRACE_S", 0.1)
@@ -168,6 +177,8 @@ def test_with_four_stuck_handlers_the_process_retires(desk: Desk, broker: Broker
     assert {reason for (reason,) in desk.rows("reason", "dead_letters")} == {"handler_timeout"}
 
 
+@pytest.mark.slow
+@pytest.mark.alone
 @real_time
 def test_many_timeouts_in_a_row_retire_the_process_before_their_threads_count_as_stuck(
     desk: Desk,
@@ -234,6 +245,7 @@ def test_stopping_finishes_what_runs_and_leaves_the_rest(desk: Desk, broker: Bro
     assert desk.attempts() == [("1", 1), ("2", 1), ("3", 1)]
 
 
+@pytest.mark.slow
 def test_a_handler_longer_than_the_stop_is_released_uncounted_and_never_commits(desk: Desk, broker: Broker) -> None:
     entered, release = threading.Event(), threading.Event()
 
@@ -256,6 +268,7 @@ def test_a_handler_longer_than_the_stop_is_released_uncounted_and_never_commits(
     assert desk.attempts() == [("1", 1)]
 
 
+@pytest.mark.slow
 def test_two_workers_share_the_partitions_and_a_hand_over_doubles_nothing(desk: Desk, broker: Broker) -> None:
     desk.declare(lambda event, ctx: desk.note(ctx), concurrency=2)
     publish(broker, desk, [(str(n), f"k{n % 29}") for n in range(400)])
@@ -303,6 +316,7 @@ def _thread(desk: Desk, key: str, count: int) -> int:
     return zlib.crc32(key.encode(), zlib.crc32(TOPIC.encode())) % count
 
 
+@pytest.mark.slow
 def test_everything_redelivered_changes_nothing(desk: Desk, broker: Broker) -> None:
     desk.declare(lambda event, ctx: desk.note(ctx))
     publish(broker, desk, [(str(n), f"k{n % 5}") for n in range(50)])
@@ -316,6 +330,7 @@ def test_everything_redelivered_changes_nothing(desk: Desk, broker: Broker) -> N
     assert sorted(map(int, desk.effects())) == list(range(50))
 
 
+@pytest.mark.slow
 def test_a_retry_changes_neither_body_nor_headers(desk: Desk, broker: Broker) -> None:
     seen: list[tuple[int, Any, bytes | None]] = []
 
@@ -385,6 +400,7 @@ def test_a_consumer_that_an_operator_paused_takes_nothing(desk: Desk, broker: Br
     assert desk.effects() == ["1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reports", [True, False], ids=["quick maintenance", "late maintenance"])
 def test_a_restart_does_not_let_a_paused_consumer_take_its_backlog(
     desk: Desk,
@@ -427,6 +443,8 @@ def test_what_can_never_work_is_refused(desk: Desk, broker: Broker) -> None:
         Worker(desk.consumer, desk.store, broker, features=wiring).run(threading.Event(), threading.Event())
 
 
+@pytest.mark.slow
+@pytest.mark.alone
 @pytest.mark.parametrize("stuck", [True, False])
 @real_time
 def test_a_batch_handler_that_is_stuck_or_fails_with_several_goes_on_one_by_one(
@@ -459,6 +477,7 @@ def test_a_batch_handler_that_is_stuck_or_fails_with_several_goes_on_one_by_one(
     assert (failed.outcome, failed.error) == ("apart", f"with 3 messages: {said}")
 
 
+@pytest.mark.slow
 def test_duplicates_are_counted_by_their_cause(desk: Desk, broker: Broker) -> None:
     desk.declare(lambda event, ctx: desk.note(ctx))
     messages = [(str(n), "k") for n in range(30)]

@@ -77,6 +77,7 @@ def locked(desk: Desk, seen: threading.Event) -> Iterator[Connection]:
     other.close()
 
 
+@pytest.mark.slow
 @POSTGRESQL
 @pytest.mark.parametrize("take", [let_out, as_its_own, in_a_group, caught])
 def test_a_lock_that_a_batch_meets_is_no_answer_whatever_the_handler_makes_of_it(

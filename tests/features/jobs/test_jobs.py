@@ -136,6 +136,7 @@ def hours_since_1970(desk: Desk) -> list[float]:
     return [datetime.fromisoformat(id).timestamp() / 3600 for id in desk.effects()]
 
 
+@pytest.mark.slow
 def test_a_changed_schedule_holds_from_its_start_and_so_does_a_rollback(desk: Desk) -> None:
     release(desk, 1, 13, cron="0 13 * * *")
     release(desk, 24 + 12, 24 + 13, 24 + 16, cron="0 16 * * *")
@@ -144,6 +145,7 @@ def test_a_changed_schedule_holds_from_its_start_and_so_does_a_rollback(desk: De
     assert hours_since_1970(desk) == [13, 24 + 16, 48 + 14, 72 + 16]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("missed", "expected"), [("all", [10, 20, 30, 35, 36]), ("latest", [10, 30, 36]), ("skip", [10, 36])])
 def test_runs_that_the_earlier_schedule_has_missed_are_still_owed(desk: Desk, missed: str, expected: list[int]) -> None:
     release(desk, 1, 10, every=10 * HOUR, missed=missed)
@@ -151,6 +153,7 @@ def test_runs_that_the_earlier_schedule_has_missed_are_still_owed(desk: Desk, mi
     assert hours_since_1970(desk) == expected
 
 
+@pytest.mark.slow
 def test_a_more_frequent_earlier_schedule_is_caught_up_at_the_pace_of_the_new_one(desk: Desk, caplog: Any) -> None:
     release(desk, 1, 2, every=HOUR, missed="all")
     release(desk, 24 + 18.5, 48 + 13, cron="0 13 * * *", missed="all")
@@ -158,6 +161,7 @@ def test_a_more_frequent_earlier_schedule_is_caught_up_at_the_pace_of_the_new_on
     assert "job_runs_missed" in caplog.text
 
 
+@pytest.mark.slow
 def test_workers_with_two_schedules_take_no_runs_from_each_other(desk: Desk) -> None:
     """The old worker restarts during the deployment, and then stops for good. Later the new one is away at its time."""
     old, new = "0 13 * * *", "0 16 * * *"
@@ -170,6 +174,7 @@ def test_workers_with_two_schedules_take_no_runs_from_each_other(desk: Desk) -> 
     assert hours_since_1970(desk) == [13, 24 + 16]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "cron", "expected"),
     [((1, 13), "0 16 * * *", [13]), ((1, 13), "0 13 * * *", [13, 37]), ((14,), "0 13 * * *", [37])],

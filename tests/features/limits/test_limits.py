@@ -53,6 +53,7 @@ def after(desk, seconds):
     return [id for id, outcome in desk.retry_keys(forward_s=0.01) if outcome == "processed"]
 
 
+@pytest.mark.slow
 def test_a_tenant_over_its_limit_waits_its_turn_and_others_pass(desk):
     limited(desk, limit(rate="1/h", by="amount"))
     records = [of(desk, 1, "a1"), of(desk, 1, "a2", "z"), of(desk, 1, "a3", "y"), of(desk, 1, "a4", "z"), of(desk, 2, "b1")]
@@ -265,6 +266,7 @@ def test_the_slots_of_a_dead_workers_threads_are_deleted(desk):
     assert desk.rows("id", "runs") == []
 
 
+@pytest.mark.slow
 @fast_time
 def test_waiting_messages_have_a_limit_of_their_own(desk, broker):
     desk.declare(lambda event, ctx: desk.note(ctx), limit=limit(rate="1/h", by="amount"))
@@ -276,6 +278,7 @@ def test_waiting_messages_have_a_limit_of_their_own(desk, broker):
         until(lambda: numbers(desk)["parked_full"])
 
 
+@pytest.mark.slow
 @fast_time
 def test_a_line_that_is_older_than_a_day_does_not_become_due_as_a_whole(desk, broker):
     desk.declare(lambda event, ctx: desk.note(ctx), limit=limit(rate="1/30d", by="amount"))
@@ -288,6 +291,7 @@ def test_a_line_that_is_older_than_a_day_does_not_become_due_as_a_whole(desk, br
     assert desk.retry_keys(forward_s=80_000) == []
 
 
+@pytest.mark.slow
 @fast_time
 def test_a_consumer_whose_slow_limit_all_messages_share_leaves_the_rest_with_the_broker(desk, broker, monkeypatch):
     monkeypatch.setattr("bothends.engine.worker.wait_queue_maintenance.PAUSING_KEYS", 3)
@@ -301,6 +305,7 @@ def test_a_consumer_whose_slow_limit_all_messages_share_leaves_the_rest_with_the
         until(lambda: len(desk.effects()) == 5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("effects", [False, True])
 def test_an_expired_request_takes_no_slot(desk, effects):
     """Else a backlog of them would use up the rate, while those behind it expire too."""
@@ -330,6 +335,7 @@ def sharing(desk, monkeypatch):
     other.close()
 
 
+@pytest.mark.slow
 def test_consumers_take_turns_at_a_rate_whoever_asks_first(sharing):
     greedy, other = sharing(limit(rate="1/h", by="amount"))
     assert greedy.deliver(*(of(greedy, 1, f"g{n}") for n in range(4))) == ["processed", *["parked"] * 3]
@@ -341,6 +347,7 @@ def test_consumers_take_turns_at_a_rate_whoever_asks_first(sharing):
     assert ran == ["o0", "g1", "o1", "g2", "g3"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("comes", [True, False])
 def test_a_slot_of_running_is_left_for_a_consumer_that_was_refused_but_not_for_long(sharing, monkeypatch, comes):
     def handler(event, ctx):
@@ -359,6 +366,7 @@ def test_a_slot_of_running_is_left_for_a_consumer_that_was_refused_but_not_for_l
     assert after(greedy, 0) == ["g2"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("delays", "slots"), [(0, 1), (1, 2), (100, 3)])
 @pytest.mark.parametrize("effects", [False, True])
 def test_a_run_that_is_delayed_after_its_start_marker_takes_a_new_slot_at_most_twice(

@@ -59,6 +59,7 @@ def test_values_are_the_same_in_every_process_and_odd_ones_are_not_shown():
         assert use.label == (text if text == "a:b" else "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ["1/s", "10/s", "333/s", "100/min"])
 @pytest.mark.parametrize("paces", [False, True])
 def test_no_sliding_window_has_too_many_runs_although_they_begin_late(text, paces):
@@ -159,6 +160,7 @@ def count_runs_beside_a_slow_consumer(shared, own, order):
     return runs
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", [1, -1])
 @pytest.mark.parametrize(
     "own",

@@ -11,6 +11,8 @@ from tests.features.lost_events.conftest import on_both_stores, on_log_and_queue
 from tests.features.lost_events.test_no_false_alarms import rounds_pass
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 def paid(ends):
     fields = [("key", str), ("name", str)]

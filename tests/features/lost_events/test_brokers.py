@@ -10,6 +10,8 @@ from tests.brokers.test_servicebus_conformance import with_options
 from tests.conftest import fresh_database
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 _OPTIONS = {"sqs": "wait_s=1", "pubsub": "wait_s=0.3", "servicebus": "wait_s=0.2", "mqtt": "probe=0"}
 _SERVERS = ("kafka", "amqp", "redis", "postgresql", *_OPTIONS)
 

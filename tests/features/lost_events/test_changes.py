@@ -18,6 +18,8 @@ from bothends.stores.transactions import in_transaction
 from tests.features.lost_events.conftest import on_both_stores
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 @on_both_stores
 def test_what_was_handled_without_an_inbox_is_not_lost_and_does_not_run_again(ends):

@@ -11,6 +11,8 @@ from bothends.stores.lost_events import kept_events, received_manifests
 from bothends.stores.steps import run
 from bothends.stores.transactions import in_transaction
 
+pytestmark = pytest.mark.slow
+
 MANIFESTS, EVENTS = 10, 1_000
 
 

@@ -18,6 +18,8 @@ from bothends.web.dashboard import Dashboard
 from tests.features.lost_events.conftest import on_both_stores
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 TOKEN = "anna-0123456789abcdef"
 ODD = "b <img src=x> 'bothends status' 1000 s; $(x)"
 

@@ -12,6 +12,8 @@ from bothends.brokers.contract import queues_for
 from bothends.core.risks import ConfigurationRisk
 from tests.cli.conftest import Cli
 
+pytestmark = pytest.mark.slow
+
 
 def doctor(ends, *options):
     return ends.json("doctor", "--ignore", "owner", *options, status=None)

@@ -10,6 +10,8 @@ from bothends.base.codecs.cloudevents import unpack_headers
 from tests.features.lost_events.conftest import STORES, on_both_stores
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 def add(ends, key, **options):
     with closing(ends.stores[0].connect()) as connection:

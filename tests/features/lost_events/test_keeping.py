@@ -66,6 +66,7 @@ def failing(pg, request):
         pg.connection.execute(Sql(text, rows=False))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["poll", "wal"])
 @pytest.mark.parametrize("count", [5, 35])
 def test_events_are_kept_before_the_cursor_is_stored(failing, source, count):
@@ -84,6 +85,7 @@ def test_events_are_kept_before_the_cursor_is_stored(failing, source, count):
     assert relay.saw(RelayDatabaseUnavailable)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failing", ["insert"], indirect=True)
 def test_a_refused_insert_is_not_forgotten_when_the_reader_of_the_log_meets_it_first(failing):
     """That reader takes a refusal for its own, and lets the relay go on."""
@@ -132,6 +134,7 @@ def test_a_relay_that_gains_lanes_keeps_what_their_former_relay_kept(sqlite):
     assert kept_bodies(rig) == [b"second"]
 
 
+@pytest.mark.slow
 def test_an_outage_of_the_broker_does_not_end_the_keeping(sqlite, monkeypatch):
     """After a gap in the keeping, resent events from before it are dead letters."""
     monkeypatch.setattr("bothends.features.lost_events.event_archiver.OFF_S", 12.0)
@@ -211,6 +214,7 @@ def test_keeping_ends_when_a_relay_has_itself_seen_no_declaration_for_a_minute(s
     assert is_kept_without_a_gap(sqlite) == is_on
 
 
+@pytest.mark.slow
 @pytest.mark.needs("pgbouncer")
 def test_a_pooler_gets_no_statement_while_one_still_runs(pg_store, pooled):
     """At the first answer PgBouncer 1.18 would give the server to a stranger, in the middle of the second statement."""

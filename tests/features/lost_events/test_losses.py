@@ -14,6 +14,8 @@ from bothends.testing.conformance.members import publish
 from tests.features.lost_events.conftest import STORES, on_both_stores, on_log_and_queue
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 @on_both_stores
 @on_log_and_queue

@@ -12,6 +12,8 @@ from bothends.stores import open_store, schema
 from tests.features.lost_events.ends import QUICK
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 CONSUMERS = 6
 
 

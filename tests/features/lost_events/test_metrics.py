@@ -1,6 +1,10 @@
 """The gauges count what is missing, and leave out what is unknown."""
 
+import pytest
+
 from tests.waiting import until
+
+pytestmark = pytest.mark.slow
 
 NAMES = {"consumer_verified", "events_missing", "manifests_missing", "verified_age_seconds", "verification_stalled"}
 

@@ -9,6 +9,8 @@ from tests.features.lost_events.conftest import on_both_stores
 from tests.features.lost_events.ends import Ends
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def one_database(ends, monkeypatch, topic_prefix):

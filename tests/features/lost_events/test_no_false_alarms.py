@@ -27,6 +27,7 @@ def rounds_pass(ends):
     until(lambda: ends.sql("select 1 from {s}.sources where number > :n", n=before + 14))
 
 
+@pytest.mark.slow
 @on_log_and_queue
 def test_events_behind_a_slow_handler_are_not_missing(ends):
     goes_on = threading.Event()
@@ -40,6 +41,7 @@ def test_events_behind_a_slow_handler_are_not_missing(ends):
     only_the_lost_one_is_named(ends)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("broker", ["memqueue"])
 def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
     """A worker asks when its thread is free, and has no work until the answer comes. Most queues tell no backlog's age."""
@@ -73,6 +75,7 @@ def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
     only_the_lost_one_is_named(ends)
 
 
+@pytest.mark.slow
 @on_log_and_queue
 def test_events_of_a_paused_consumer_are_not_missing(ends):
     ends.start()
@@ -122,6 +125,7 @@ def drop_key_a(ends, **options):
     ends.add("a1", "b1")
 
 
+@pytest.mark.slow
 @on_both_stores
 def test_an_event_that_an_upcaster_drops(ends):
     drop_key_a(ends)
@@ -129,6 +133,7 @@ def test_an_event_that_an_upcaster_drops(ends):
     assert ends.effects() == ["b1"]
 
 
+@pytest.mark.slow
 def test_without_an_inbox_a_dropped_event_leaves_no_row_since_no_purge_would_remove_it(ends):
     drop_key_a(ends, inbox=False)
     ends.published()
@@ -136,6 +141,7 @@ def test_without_an_inbox_a_dropped_event_leaves_no_row_since_no_purge_would_rem
     assert ends.sql("select id from {s}.dropped") == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("killed", [False, True], ids=["stopped", "killed before it has reported"])
 def test_a_release_that_adds_a_handler_for_a_type_that_was_ignored(ends, monkeypatch, killed):
     ends.start("shop")
@@ -158,6 +164,7 @@ def test_a_release_that_adds_a_handler_for_a_type_that_was_ignored(ends, monkeyp
     assert (ends.effects(), ends.dead()) == (["z1"], [("n1", "maybe_handled")])
 
 
+@pytest.mark.slow
 def test_a_consumer_that_began_at_the_latest_event(ends):
     ends.consume(start="latest")
     ends.start("shop")
@@ -168,6 +175,7 @@ def test_a_consumer_that_began_at_the_latest_event(ends):
     assert (ends.effects(), ends.verified()["unverified"]) == ([], 1)
 
 
+@pytest.mark.slow
 def test_a_consumer_that_began_at_the_earliest_event_misses_what_was_lost_before(ends):
     ends.start("shop")
     ends.add("z1", lost=True)
@@ -177,6 +185,7 @@ def test_a_consumer_that_began_at_the_earliest_event_misses_what_was_lost_before
     assert ends.missing() == ["z1"]
 
 
+@pytest.mark.slow
 def test_a_reset_forward_a_rename_and_restarts(ends):
     ends.start()
     ends.add("a1")
@@ -195,6 +204,7 @@ def test_a_reset_forward_a_rename_and_restarts(ends):
     assert ends.effects() + ends.effects("tally") == ["a1", "a3", "z1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("broker", ["memqueue"])
 def test_a_consumer_whose_queue_is_new(ends):
     ends.start()
@@ -210,6 +220,7 @@ def test_a_consumer_whose_queue_is_new(ends):
     assert set(ends.missing()) == {"z1"}
 
 
+@pytest.mark.slow
 def test_silence_is_a_finding_only_while_a_worker_listens(ends, monkeypatch):
     monkeypatch.setattr("bothends.features.lost_events.verifier._CHECKED_S", 0.05)
     ends.start()
@@ -226,6 +237,7 @@ def test_silence_is_a_finding_only_while_a_worker_listens(ends, monkeypatch):
     assert "not_verified" not in ends.findings()
 
 
+@pytest.mark.slow
 def test_without_the_option_no_topic_is_needed_and_nothing_is_kept(ends):
     ends.produce(outbox_keep=None)
     assert [one["topic"] for one in ends.json("topics", "check") if "manifests" in one["topic"]] == []

@@ -27,6 +27,8 @@ from tests.features.lost_events.ends import Ends
 from tests.features.lost_events.readers import dashboard, failed_commands, failed_routes
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 DECODED, ACCEPTED, REFUSED, SHOWN = 300, 40, 8, 2
 """Records of each format that are decoded, those of them that are sent, and those whose own pages are read."""
 

@@ -14,6 +14,8 @@ from tests.features.lost_events.readers import dashboard, failed_commands, faile
 from tests.features.lost_events.test_odd_records import compared, losing
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 TIMES = ["", "soon", "NaN", "inf", "-1", "1e300", "9" * 5_000]
 FIELDS = ["", "[", "{}", "null", "[1]", "[[], [], [], [], []]", "[" * 5_000 + "]" * 5_000, f"[{'9' * 5_000}]"]
 DATED = ("trouble:", "warning:", "receipt:", "reads:1:", "answers:1:", "recovered:1:")

@@ -11,6 +11,8 @@ from bothends.message import RecordPosition
 from tests.features.lost_events.conftest import on_both_stores
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 def purge(ends):
     ends.sql("delete from {s}.inbox where state = 'p'")

@@ -10,6 +10,8 @@ from bothends.features.lost_events import resend_rows
 from tests.features.lost_events.conftest import on_both_stores
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 DAY_S = 86_400.0
 
 

@@ -17,6 +17,8 @@ from bothends.core.retention import TopicRetention
 from tests.features.lost_events.conftest import on_both_stores
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 IDS = ["a1", "a2", "b1", "b2", "c1", "d1"]
 
 

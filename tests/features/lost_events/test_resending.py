@@ -18,6 +18,8 @@ from bothends.stores.steps import run
 from tests.features.lost_events.conftest import on_both_stores, on_log_and_queue
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 HOT = [f"h{n:03}-{'x' * 30}" for n in range(300)]
 
 

@@ -10,6 +10,8 @@ from tests.features.lost_events.conftest import on_both_stores
 from tests.features.lost_events.test_old_copies import purge, set_position
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def at_once(monkeypatch):

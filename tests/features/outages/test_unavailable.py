@@ -116,6 +116,7 @@ def test_an_outage_costs_no_attempt_and_few_calls_and_then_all_run_in_order(desk
     assert [caplog.text.count(event) for event in ("system_unavailable", "system_wait_ended")] == [1, 1]
 
 
+@pytest.mark.slow
 def test_a_message_that_always_fails_waits_beside_successes_and_health_says_so(desk):
     shop = Shop(desk)
     shop.is_down = False
@@ -130,6 +131,7 @@ def test_a_message_that_always_fails_waits_beside_successes_and_health_says_so(d
     assert finding.since_s > 5_000
 
 
+@pytest.mark.slow
 def test_the_patience_can_be_shorter(desk):
     shop = Shop(desk, retry=Retry(attempts=2, patience_s=100))
     shop.deliver("a1")
@@ -139,6 +141,7 @@ def test_the_patience_can_be_shorter(desk):
     assert shop.dead() == [("a1", "unavailable", 2)]
 
 
+@pytest.mark.slow
 def test_the_success_of_another_handler_proves_nothing(desk):
     shop = Shop(desk)
     desk.consumer.handle(Booked)(lambda event: None)
@@ -149,6 +152,7 @@ def test_the_success_of_another_handler_proves_nothing(desk):
     assert (shop.dead(), [one["state"] for one in shop.status()["outages"]]) == ([], ["probing"])
 
 
+@pytest.mark.slow
 def test_a_lone_message_spends_attempts_after_a_day_in_which_it_was_tried(desk):
     shop = Shop(desk)
     shop.deliver("a1")
@@ -172,6 +176,7 @@ def test_retry_after_is_honoured_by_a_message_and_by_probes_until_an_operator_sa
     assert shop.calls == list("abcdegc")
 
 
+@pytest.mark.slow
 def test_poisoned_keys_in_a_row_do_not_stop_the_rest(desk):
     shop = Shop(desk)
     shop.is_down = False
@@ -183,6 +188,7 @@ def test_poisoned_keys_in_a_row_do_not_stop_the_rest(desk):
     assert desk.effects() == ["x"]
 
 
+@pytest.mark.slow
 def test_untried_messages_get_their_run_although_failing_ones_surround_them(desk):
     shop = Shop(desk)
     shop.is_down = False
@@ -200,6 +206,7 @@ def tenant_of(event):
     return "broken" if event.order.islower() else "well"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options", [{"retry": Retry(attempts=1, by=tenant_of)}, {"limit": Limit("tenant", running=5, by=tenant_of)}]
 )
@@ -217,6 +224,7 @@ def test_a_broken_tenant_delays_no_other_one(desk, options):
     assert sorted(desk.effects()) == sorted("abcdefgAhijB")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("retry", "dead"), [(Retry(), TRIP_KEYS), (Retry(by="order"), 12)])
 def test_unknown_outcomes_of_several_tenants_share_a_circuit_unless_the_retry_names_the_field(desk, retry, dead):
     def handle(event, ctx):
@@ -230,6 +238,7 @@ def test_unknown_outcomes_of_several_tenants_share_a_circuit_unless_the_retry_na
     assert len(shop.calls) == 12
 
 
+@pytest.mark.slow
 def test_an_outage_of_all_tenants_uses_up_the_limits_of_only_a_few(desk):
     shop = Shop(desk, limit=Limit("quota", rate="1/d", by=lambda event: "big" if event.order.isupper() else event.order))
     for id in "abcde":
@@ -242,6 +251,7 @@ def test_an_outage_of_all_tenants_uses_up_the_limits_of_only_a_few(desk):
     assert sorted(desk.effects()) == list("vwxyz")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "by",
     [lambda event: event.order[0], lambda event: event.order if event.order == "X" else None],
@@ -293,6 +303,7 @@ def test_a_by_that_the_event_lacks_is_refused(desk):
         Shop(desk, retry=Retry(by="tenant"))
 
 
+@pytest.mark.slow
 def test_keys_over_their_limit_use_up_no_probe(desk):
     limit = Limit("tenant", rate="1/d", by=lambda event: "big" if event.order.isupper() else event.order)
     shop = Shop(desk, limit=limit, retry=Retry(attempts=1, by=lambda event: None))
@@ -305,6 +316,7 @@ def test_keys_over_their_limit_use_up_no_probe(desk):
     assert desk.effects() == ["x"]
 
 
+@pytest.mark.slow
 def test_a_key_that_loses_the_race_to_be_the_probe_keeps_its_slot(desk):
     shop = Shop(desk, limit=Limit("raced", rate="1/d", by="order"))
     for id in "abcdexy":
@@ -325,6 +337,7 @@ def test_a_key_that_loses_the_race_to_be_the_probe_keeps_its_slot(desk):
     assert desk.effects() == ["y"]
 
 
+@pytest.mark.slow
 def test_keys_that_0_3_0_has_parked_for_a_whole_handler_are_taken_over(desk):
     shop = Shop(desk)
     shop.deliver(*"abcdefghij")
@@ -337,6 +350,7 @@ def test_keys_that_0_3_0_has_parked_for_a_whole_handler_are_taken_over(desk):
     assert (sorted(desk.effects()), desk.rows("handler", "outages")) == (list("abcdefghij"), [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("ids", "outages"), [("a", 2), ("ab", 4)])
 def test_a_message_that_meets_one_outage_after_another_spends_no_attempt(desk, ids, outages):
     shop = Shop(desk)
@@ -350,6 +364,7 @@ def test_a_message_that_meets_one_outage_after_another_spends_no_attempt(desk, i
     assert shop.dead() == []
 
 
+@pytest.mark.slow
 def test_no_second_probe_begins_until_the_first_has_lost_its_lease(desk):
     shop = Shop(desk)
     shop.deliver(*"abcdefg")
@@ -368,6 +383,7 @@ def test_no_second_probe_begins_until_the_first_has_lost_its_lease(desk):
     assert {"f", "g"} <= set(shop.calls)
 
 
+@pytest.mark.slow
 def test_a_call_whose_name_differs_for_each_message_ends_an_outage_too(desk):
     def handle(event, ctx):
         ctx.once(f"mail-{event.order}", lambda key: shop.call(ctx.message.id, not_sent=True), result=str)
@@ -381,6 +397,7 @@ def test_a_call_whose_name_differs_for_each_message_ends_an_outage_too(desk):
     assert (sorted(shop.calls[TRIP_KEYS:]), shop.status()["outages"]) == (list("abcdefghij"), [])
 
 
+@pytest.mark.slow
 def test_requests_that_expire_before_their_turn_do_not_prolong_an_outage_for_ever(desk):
     shop = Shop(desk, event=Cancel)
     for number in range(50):
@@ -394,6 +411,7 @@ def test_requests_that_expire_before_their_turn_do_not_prolong_an_outage_for_eve
     assert set(ids) <= set(desk.effects())
 
 
+@pytest.mark.slow
 def test_runs_that_call_nobody_do_not_end_an_outage_whose_calls_make_dead_letters(desk):
     def handle(event, ctx):
         if event.order in "abcdefg":
@@ -426,6 +444,7 @@ def test_a_listed_error_is_seen_through_not_sent_and_in_a_look_up(desk):
     assert (desk.attempts(), errors) == ([("a1", 1)], [])
 
 
+@pytest.mark.slow
 def test_an_unknown_outcome_reaches_a_person_and_makes_probes_rare(desk):
     shop = Shop(desk, lambda event, ctx: ctx.once("charge", lambda key: shop.call(key), result=str), effects=True)
     for id in "abcdefghijklmnop":
@@ -434,12 +453,14 @@ def test_an_unknown_outcome_reaches_a_person_and_makes_probes_rare(desk):
     assert [reason for _, reason, _ in shop.dead()] == ["outcome_unknown"] * (TRIP_KEYS + 4)
 
 
+@pytest.mark.slow
 def test_at_most_once_runs_nothing_twice_and_parks_nothing(desk):
     shop = Shop(desk, at_most_once=True, retry=Retry())
     assert [shop.deliver(id) for id in "abcdefg"] == [["dead"]] * 7
     assert shop.calls == list("abcdefg")
 
 
+@pytest.mark.slow
 def test_a_batch_handler_trips_its_circuit(desk):
     shop = Shop(desk)
     desk.declare_batch(lambda events, ctx: (shop.call(len(events)), desk.note_all(ctx)), retry=Retry(attempts=1))
@@ -451,6 +472,7 @@ def test_a_batch_handler_trips_its_circuit(desk):
     assert sorted(desk.effects()) == list("abcdefghij")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("removed", ["handler", "messages"])
 def test_an_outage_ends_when_nothing_waits_for_it_any_more(desk, removed):
     shop = Shop(desk)

@@ -85,6 +85,7 @@ def pair(request: pytest.FixtureRequest) -> Iterator[Pair]:
 on_sqlite = pytest.mark.parametrize("pair", ["sqlite"], indirect=True)
 
 
+@pytest.mark.slow
 def test_a_copy_gets_the_stored_reply_without_a_run(pair: Pair) -> None:
     runs: list[int] = []
 
@@ -118,6 +119,7 @@ def test_a_request_stays_the_same_when_a_release_adds_fields_with_defaults(pair:
         pair.caller.ask(Later(2, times=3), reply=Doubled, timeout_s=1, id="r2")
 
 
+@pytest.mark.slow
 def test_only_the_reply_of_the_run_that_commits_leaves(pair: Pair) -> None:
     def double(request: Double, ctx: Any) -> None:
         ctx.reply(Doubled(ctx.attempt))
@@ -156,6 +158,7 @@ def test_the_answer_after_a_redrive_replaces_the_failure(pair: Pair) -> None:
     assert (pair.ask(), pair.shown()[:2]) == (4, ("answered", True))
 
 
+@pytest.mark.slow
 def test_a_request_whose_caller_gave_up_runs_only_if_it_says_so(pair: Pair) -> None:
     def double(request: Double, ctx: Any) -> None:
         if ctx.attempt == 1:
@@ -179,6 +182,7 @@ def test_a_request_after_the_clock_was_moved_has_its_whole_time(pair: Pair) -> N
     assert pair.ask() == 4
 
 
+@pytest.mark.slow
 def test_a_request_whose_outside_call_was_cut_off_does_not_expire(pair: Pair) -> None:
     pair.server = Service("server")
     pair.serve(
@@ -229,6 +233,7 @@ def test_a_request_whose_handler_may_have_asked_another_service_does_not_expire(
     assert pair.ask() == 4
 
 
+@pytest.mark.slow
 def test_only_the_text_of_a_deliberate_failure_is_sent(pair: Pair) -> None:
     def double(request: Double, ctx: Any) -> None:
         raise Permanent("the card is stolen") if request.n == 1 else OSError("https://gateway/?key=secret")
@@ -273,6 +278,7 @@ def test_stray_requests_and_replies_harm_no_caller(pair: Pair, caplog: pytest.Lo
     assert (pair.shown(), pair.h.dead, "reply_unexpected" in caplog.text) == (("waiting", False, 0), [], True)
 
 
+@pytest.mark.slow
 @on_sqlite
 @pytest.mark.parametrize(
     ("effects", "inner", "id", "said"),
@@ -293,6 +299,7 @@ def test_a_handler_asks_only_where_it_can_wait(pair: Pair, effects: bool, inner:
     assert said in str(pair.failure()) if said else pair.ask() == 7
 
 
+@pytest.mark.slow
 async def test_coroutines_ask_and_a_reply_after_the_handlers_end_leaves_no_caller_waiting() -> None:
     async def middleware(event: Double, ctx: Any, call_next: Any) -> None:
         await call_next(event, ctx)
@@ -340,6 +347,7 @@ def test_requests_and_answers_have_versions() -> None:
         assert both.ask(Multiply(2, 3), reply=Product, timeout_s=HOUR_S) == Product(6)
 
 
+@pytest.mark.slow
 def test_the_explorer_runs_a_handler_that_replies() -> None:
     server = Service("server", replies="server.replies")
     server.consumer("numbers").handle(Double)(lambda request, ctx: ctx.reply(Doubled(4)))

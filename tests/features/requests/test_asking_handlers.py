@@ -58,6 +58,7 @@ def calls(desk):
     return [row for row in desk.rows("name, state, key", "effects") if row[0] != "(on_dead)"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("style", ["plain", "coroutine", "thread of a coroutine", "loop of a plain handler"])
 def test_on_dead_is_not_called_after_a_timeout(desk, style):
     def ask_async():
@@ -84,6 +85,7 @@ def test_on_dead_is_not_called_after_a_timeout(desk, style):
     assert calls(desk) == [("(ask) card", "unknown", "card")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("reply", "state", "on_dead"),
     [
@@ -107,6 +109,7 @@ def test_the_reply_says_whether_it_has_happened(desk, reply, state, on_dead):
     assert (calls(desk), reports(desk)[0][1]) == ([("(ask) card", state, "card")], on_dead)
 
 
+@pytest.mark.slow
 def test_a_handler_that_has_read_the_answer_and_refuses_gets_its_on_dead(desk):
     def handle(event, ctx):
         charge(desk.service)
@@ -133,6 +136,7 @@ def test_a_reply_that_comes_while_the_handler_waits_is_recorded(desk):
     assert calls(desk) == [("(ask) card", "completed", "card")]
 
 
+@pytest.mark.slow
 def test_the_request_of_an_earlier_run_counts_until_an_operator_rules_it_out(desk):
     def handle(event, ctx):
         if ctx.attempt == 1:
@@ -160,6 +164,7 @@ def test_within_once_only_that_call_counts(desk):
     assert (calls(desk), reports(desk)) == ([("charge", "refused", "k")], [("permanent", "done", "")])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_elsewhere", [False, True], ids=["own database", "another database"])
 def test_a_message_whose_handler_has_asked_is_begun(desk, tmp_path, is_elsewhere):
     other = is_elsewhere and Service("other", database=prepared(f"sqlite:///{tmp_path}/o.db").url, replies="other.replies")
@@ -203,6 +208,7 @@ def test_an_unanswered_request_is_purged_with_its_message(desk):
     assert calls(desk) == []
 
 
+@pytest.mark.slow
 def test_a_timeout_for_lack_of_a_connection_is_an_outage(desk, monkeypatch):
     connect = type(desk.store).connect
 

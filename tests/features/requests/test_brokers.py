@@ -18,7 +18,7 @@ from tests.features.requests.bank import Authorized, Deployment
 from tests.features.requests.conftest import on
 from tests.waiting import HANG_S, until
 
-pytestmark = pytest.mark.usefixtures("patient")
+pytestmark = [pytest.mark.usefixtures("patient"), pytest.mark.slow]
 
 
 @on("embedded", "kafka", "amqp", "redis")

@@ -4,12 +4,15 @@ import asyncio
 import signal
 import subprocess
 
+import pytest
+
 from bothends import running
 from tests.features.requests.bank import Deployment
 from tests.features.requests.conftest import on
 from tests.waiting import HANG_S, until
 
 
+@pytest.mark.alone
 @on("embedded")
 def test_a_request_is_carried_out_once_and_its_answer_is_found_after_three_deaths(here: Deployment) -> None:
     with subprocess.Popen(here.program("ask"), stdin=subprocess.PIPE, text=True) as caller:

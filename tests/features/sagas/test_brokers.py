@@ -107,6 +107,7 @@ async def _restart_and_see_one_timeout(here: Deployment) -> None:
     assert (here.count("{s}.dead_letters"), here.count("{s}.parked")) == (0, 0)
 
 
+@pytest.mark.slow
 @on("embedded", "kafka", "amqp", "redis", "postgresql", *_OPTIONS)
 async def test_after_downtime_only_the_unanswered_step_times_out_and_its_late_success_is_undone(here: Deployment) -> None:
     await _be_down_while_payments_answers(here)
@@ -152,6 +153,7 @@ def _outcome_of(order: Order) -> str:
     return next((f"cancelled: {step}_refused" for step, most in LIMITS.items() if getattr(order, step) > most), "confirmed")
 
 
+@pytest.mark.slow
 @on("kafka")
 def test_money_and_stock_add_up_although_every_service_is_killed(here: Deployment) -> None:
     orders = [Order(n, money=100 * (1 + n % 11), stock=1 + n % 6, courier=8 * (1 + n % 7)) for n in range(100)]
@@ -188,6 +190,7 @@ def test_money_and_stock_add_up_although_every_service_is_killed(here: Deploymen
     assert (here.count("{s}.dead_letters"), here.count("{s}.parked")) == (0, 0)
 
 
+@pytest.mark.slow
 @on("postgresql")
 async def test_commands_deadlines_and_undos_go_as_messages_of_the_log(
     here: Deployment, monkeypatch: pytest.MonkeyPatch

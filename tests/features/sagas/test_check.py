@@ -42,6 +42,7 @@ MISTAKES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MISTAKES)
 def test_a_mistake_is_found(name):
     handlers, cause, said = MISTAKES[name]
@@ -105,6 +106,7 @@ def test_in_every_order_and_with_copies_a_step_is_undone_once_if_it_was_done_and
     assert ends == (both if second == Booked() else {("aborted", "part.book#1")})
 
 
+@pytest.mark.slow
 def test_the_repeated_answer_to_a_copy_of_a_command_is_no_harm():
     agency = Service("agency")
     agency.consumer("parts").handle(Book)(lambda command, ctx: ctx.reply(Booked()))
@@ -112,6 +114,7 @@ def test_the_repeated_answer_to_a_copy_of_a_command_is_no_harm():
     assert report.ok, str(report)
 
 
+@pytest.mark.slow
 def test_a_private_attribute_is_a_finding_only_if_a_handler_sets_it():
     class State(pydantic.BaseModel):
         email: str = ""
@@ -152,6 +155,7 @@ def test_values_that_the_state_derives_are_neither_computed_nor_blamed():
     assert report, str(report)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_replaced", [False, True])
 def test_a_change_inside_an_attribute_that_is_no_field_is_a_finding(is_replaced):
     class State(pydantic.BaseModel):

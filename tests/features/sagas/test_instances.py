@@ -16,6 +16,7 @@ from bothends.testing.relay_driver import records_of
 from tests.features.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Trip, Wanted, abort, join, start
 
 
+@pytest.mark.slow
 def test_a_success_after_the_abort_is_undone_and_a_refusal_is_not(world):
     world.deploy().add(Wanted("t"))
     world.h.advance(HOUR).settle()
@@ -40,6 +41,7 @@ def test_a_dead_command_undoes_the_others_newest_first(world):
     assert (world.ended, world.freed, len(world.h.dead)) == (["StepFailed"], "ba", 1)
 
 
+@pytest.mark.slow
 def test_an_early_event_waits_for_the_start_and_a_second_start_is_ignored(world, caplog):
     world.deploy().add(Cancelled("t"))
     assert world.ended == []
@@ -48,6 +50,7 @@ def test_an_early_event_waits_for_the_start_and_a_second_start_is_ignored(world,
     assert "saga_event_ignored" in caplog.text
 
 
+@pytest.mark.slow
 def test_a_deadline_waits_for_parked_answers_and_events(world):
     def after_a_failure(handler):
         errors = [OSError()]
@@ -68,6 +71,7 @@ def test_a_deadline_waits_for_parked_answers_and_events(world):
     assert world.ended == ["booked", "Cancelled"]
 
 
+@pytest.mark.slow
 def test_an_answer_that_is_not_declared_is_a_dead_letter(world):
     world.deploy().add(Wanted("t"))
     world.answer(Book("a"), Ended("t", "unknown"))
@@ -75,6 +79,7 @@ def test_an_answer_that_is_not_declared_is_a_dead_letter(world):
     assert [one.reason for one in world.h.dead] == ["no_handler", "handler_error"]
 
 
+@pytest.mark.slow
 def test_an_expected_event_has_a_deadline_and_a_forgotten_reply_is_undone(world):
     world.deploy(booked=lambda e, s: s.expect(Cancelled, within=3 * HOUR)).add(Wanted("t", "a"), Wanted("u", "b"))
     world.answer(Book("a"), Booked())
@@ -85,6 +90,7 @@ def test_an_expected_event_has_a_deadline_and_a_forgotten_reply_is_undone(world)
     assert (world.ended, world.freed) == (["StepFailed", "TimedOut"], "ba")
 
 
+@pytest.mark.slow
 def test_a_state_survives_a_worker_that_lacks_its_field_and_is_upcast(world):
     @dataclass
     class Without:
@@ -107,6 +113,7 @@ def test_a_state_survives_a_worker_that_lacks_its_field_and_is_upcast(world):
     assert world.ended == ["ann"]
 
 
+@pytest.mark.slow
 def test_the_ids_of_commands_do_not_depend_on_early_events(world):
     world.deploy().add(Cancelled("t"))
     world.add(Wanted("t", "a"))
@@ -117,6 +124,7 @@ def test_the_ids_of_commands_do_not_depend_on_early_events(world):
     assert world.freed == "a"
 
 
+@pytest.mark.slow
 def test_a_deadline_that_had_no_effect_fires_again(world):
     world.deploy(failed=lambda e, s: 1 / 0).add(Wanted("t", "a"))
     assert len(world.h.advance(HOUR).settle().dead) == 1
@@ -124,6 +132,7 @@ def test_a_deadline_that_had_no_effect_fires_again(world):
     assert world.ended == ["TimedOut"]
 
 
+@pytest.mark.slow
 def test_a_receivers_own_reason_never_says_whether_a_step_had_its_effect(world):
     def book(command, ctx):
         if reason := {"b": "no_reply", "c": "dropped", "d": "discarded"}.get(command.part):
@@ -141,6 +150,7 @@ def test_a_receivers_own_reason_never_says_whether_a_step_had_its_effect(world):
     assert [(step.status, step.trouble) for step in world.steps()] == [("undoing", "undo_failed"), *[("failed", None)] * 3]
 
 
+@pytest.mark.slow
 def test_state_that_is_no_field_is_logged_and_an_old_context_is_refused(world, caplog):
     contexts = []
 
@@ -156,6 +166,7 @@ def test_state_that_is_no_field_is_logged_and_an_old_context_is_refused(world, c
             call(contexts[0])
 
 
+@pytest.mark.slow
 def test_a_batch_shares_its_statements_and_may_have_an_instance_twice(world, monkeypatch):
     upserts, upsert = [], SqlBuilder.upsert
 
@@ -170,6 +181,7 @@ def test_a_batch_shares_its_statements_and_may_have_an_instance_twice(world, mon
     assert sum(".sagas" in text for text in upserts) == 2
 
 
+@pytest.mark.slow
 def test_a_handler_that_raises_in_a_batch_fails_only_its_own_message(world):
     def start_or_raise(e, s):
         start(e, s)
@@ -207,6 +219,7 @@ def test_a_command_can_start_an_instance():
         assert h.settle().published(Ended) == [Ended("a", "booked")]
 
 
+@pytest.mark.slow
 def test_a_log_line_of_a_batch_shows_no_part_of_a_redacted_value(world, caplog, monkeypatch):
     monkeypatch.setattr(caplog.handler, "filters", [MessageFields()])
 
@@ -227,17 +240,20 @@ def agency_with_saga(starts, begin):
     return agency
 
 
+@pytest.mark.slow
 def test_a_command_that_is_early_waits_for_the_start(world):
     world.deploy(agency_with_saga(Cancelled, lambda e, s: s.expect(Free))).add(Wanted("t"))
     world.add(Cancelled("t"))
     assert (sorted(world.ended), world.h.dead) == (["Free", "Full"], [])
 
 
+@pytest.mark.slow
 def test_an_undo_that_another_saga_ignores_is_not_done(world):
     world.deploy(agency_with_saga(Wanted, lambda e, s: s.finish())).add(Wanted("t"))
     assert [(one.status, one.trouble) for one in world.steps("t")] == [("undoing", "undo_failed"), ("refused", None)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("quoted", ["early event", "state", "command"])
 def test_an_error_shows_no_redacted_value_that_the_instance_has_stored(quoted):
     travel = Service("travel", redact=["email", "why", "part"])
@@ -265,6 +281,7 @@ def test_an_error_shows_no_redacted_value_that_the_instance_has_stored(quoted):
     assert ("[redacted]" in error, "secret" in error) == (True, False)
 
 
+@pytest.mark.slow
 def test_a_coroutine_that_never_runs_fails_the_handler(world):
     async def abort_later(s):
         s.abort()
@@ -274,6 +291,7 @@ def test_a_coroutine_that_never_runs_fails_the_handler(world):
     assert ["abort_later" in one.error for one in world.h.dead] == [True]
 
 
+@pytest.mark.slow
 def test_a_stored_value_is_redacted_under_the_name_that_an_upcaster_gives_it(world, caplog, monkeypatch):
     monkeypatch.setattr(caplog.handler, "filters", [MessageFields()])
 

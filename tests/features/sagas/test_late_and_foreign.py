@@ -8,6 +8,8 @@ from bothends.explorer import explore_saga
 from bothends.testing.relay_driver import records_of
 from tests.features.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Wanted, abort, declare
 
+pytestmark = pytest.mark.slow
+
 
 def test_a_step_that_waits_beyond_its_deadline_is_neither_carried_out_nor_undone(world):
     booked = []

@@ -44,6 +44,7 @@ def play(world, story):
             world.answer(*REPLIES[what])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("world", ["sqlite"], indirect=True)
 @pytest.mark.parametrize(
     ("failed", "story", "is_reported"),
@@ -79,6 +80,7 @@ def test_a_step_that_the_aborting_handler_sends_is_meant_to_succeed(world):
     assert world.rows()[0].record.instance.is_closed
 
 
+@pytest.mark.slow
 def test_the_finding_delays_no_undo_and_stays_until_it_is_resolved(world, bothends):
     play(world.deploy(start=start), "")
     bothends("sagas", "abort", "trips", "t", "--yes")
@@ -121,6 +123,7 @@ def test_the_check_judges_the_ends_that_have_a_late_success():
     assert "does not hold" in str(explore_saga(saga))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("undo", "withdraw", "status"), [(None, True, "refused"), (None, None, "done"), (Free("a"), False, "undone")]
 )

@@ -4,8 +4,12 @@ import sys
 from dataclasses import dataclass
 from datetime import timedelta
 
+import pytest
+
 from bothends import Service, StepFailed, TimedOut, command, event
 from bothends.testing import Harness
+
+pytestmark = pytest.mark.slow
 
 
 @event("tour.wanted", key="key", topic="tours")

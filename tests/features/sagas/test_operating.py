@@ -20,6 +20,8 @@ from tests.cli.conftest import Cli
 from tests.features.sagas import trips
 from tests.features.sagas.trips import HOUR, Book, Booked, Cancelled, Free, Full, Wanted, declare
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def bothends(world, tmp_path, capsys, monkeypatch):

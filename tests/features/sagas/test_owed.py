@@ -2,10 +2,14 @@
 
 from contextlib import closing
 
+import pytest
+
 from bothends.stores import open_store
 from bothends.stores.operations import consumer_rows
 from bothends.stores.steps import run
 from tests.features.sagas.trips import Book, Booked, Full, Wanted
+
+pytestmark = pytest.mark.slow
 
 
 def find(world, *, whole=True):

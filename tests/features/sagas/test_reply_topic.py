@@ -13,6 +13,8 @@ from bothends.stores import open_store
 from bothends.stores.steps import run
 from tests.features.sagas.trips import Book, Booked, Wanted, declare
 
+pytestmark = pytest.mark.slow
+
 
 def start_worker(world, replies, prefix=""):
     """Registers one, and records what its first report would."""

@@ -14,6 +14,8 @@ from bothends.stores.steps import run
 from bothends.testing.relay_driver import records_of
 from tests.features.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Wanted, abort
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def table(world):

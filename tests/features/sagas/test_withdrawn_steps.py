@@ -50,6 +50,7 @@ def advance_to(kind, runner, commands):
     return command
 
 
+@pytest.mark.slow
 @both_kinds
 def test_a_late_step_takes_no_slot_and_passes_a_closed_gate(desk, effects):
     calls = declare(desk, effects=effects, limit=Limit(f"l{uuid.uuid4().hex}", rate="1/h"))
@@ -61,6 +62,7 @@ def test_a_late_step_takes_no_slot_and_passes_a_closed_gate(desk, effects):
     assert (calls, withdrawn(desk)) == (["b"], ["a", "c"])
 
 
+@pytest.mark.slow
 @both_kinds
 @pytest.mark.parametrize(
     ("errors", "expected"),
@@ -79,6 +81,7 @@ def test_a_step_that_has_run_is_withdrawn_only_if_nothing_was_sent(desk, effects
     assert (withdrawn(desk), calls) == (expected, ["a"] * (2 if "a" in expected else 3))
 
 
+@pytest.mark.slow
 @both_kinds
 @pytest.mark.parametrize("later_errors", [[], [NotSent()]])
 def test_a_step_runs_again_if_it_went_back_to_the_broker_during_a_run(desk, effects, later_errors):
@@ -126,6 +129,7 @@ def test_no_worker_starts_a_copy_of_a_step_that_another_is_withdrawing(desk):
     assert (calls, withdrawn(desk)) == ([], ["a"])
 
 
+@pytest.mark.slow
 def test_no_worker_withdraws_a_copy_of_a_step_that_another_is_running(desk):
     declare(desk, effects=True)
     with closing(desk.runner()) as runner:

@@ -168,6 +168,7 @@ async def test_running_fires_a_timer_in_a_foreign_format_whose_event_is_kept(tmp
     assert (got, kept) == ([(Rung("k"), done.id)], [(1,)])
 
 
+@pytest.mark.slow
 async def test_under_debezium_workers_fire(database, monkeypatch):  # noqa: F811
     monkeypatch.setenv("BOTHENDS_CREATE_TOPICS", "true")
     service = Service("shop", database=database, broker="memory://timers-debezium", debezium=True)

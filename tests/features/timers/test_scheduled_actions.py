@@ -89,6 +89,7 @@ def polling(polling_rig: Rig) -> Operator:
     return Operator(polling_rig)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_moved", [False, True], ids=["in the outbox", "moved"])
 @pytest.mark.parametrize(("act", "outcome", "bodies"), [("cancel", "cancelled", []), ("run_now", "due_now", [b"e"])])
 def test_it_is_published_never_or_once(anna: Operator, is_moved: bool, act: str, outcome: str, bodies: list[bytes]) -> None:
@@ -109,6 +110,7 @@ def test_it_is_published_never_or_once(anna: Operator, is_moved: bool, act: str,
     anna.rig.until(lambda: anna.database.ask(outbox_status(anna.admin))["delayed"] == 0)
 
 
+@pytest.mark.slow
 def test_a_relay_that_has_read_it_as_due_and_is_frozen_makes_it_too_late(polling: Operator) -> None:
     rig = polling.rig
     polling.add()
@@ -122,6 +124,7 @@ def test_a_relay_that_has_read_it_as_due_and_is_frozen_makes_it_too_late(polling
     assert (polling.published(), polling.fate()) == ([b"e"], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("act", ["cancel", "run_now"])
 def test_a_relay_that_fetched_it_before_and_records_that_afterwards_changes_nothing(polling: Operator, act: str) -> None:
     rig = polling.rig
@@ -136,6 +139,7 @@ def test_a_relay_that_fetched_it_before_and_records_that_afterwards_changes_noth
     assert polling.published() == [b"first", *[b"e"] * (act == "run_now")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_moved", [False, True], ids=["in the outbox", "moved"])
 def test_a_commit_that_ends_after_the_due_time_is_too_late_and_loses_nothing(
     polling: Operator, is_moved: bool, monkeypatch: pytest.MonkeyPatch
@@ -182,6 +186,7 @@ def test_what_is_due_within_the_margin_is_left_alone(polling: Operator, monkeypa
     assert (polling.listed(), polling.fate()) == ([("e", "in_outbox")], [])
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 @pytest.mark.parametrize(("act", "bodies"), [("cancel", []), ("run_now", [b"e"])])
 @pytest.mark.parametrize("again", ["cursor", "log"])
@@ -234,6 +239,7 @@ def test_a_fetch_that_stalls_judges_by_the_time_at_which_it_began(pg: Rig) -> No
     assert [row[FLAG] for row in page.rows] == [DELAYED]
 
 
+@pytest.mark.slow
 @pytest.mark.needs("postgresql")
 @pytest.mark.parametrize("is_before_migration", [False, True], ids=["later", "before"])
 @pytest.mark.parametrize("by_root", [False, True], ids=["by child", "by root"])

@@ -20,7 +20,7 @@ from tests.engine.worker.working import Run, fast_time
 from tests.releases.consumers.conftest import append, body, both_brokers, cloud_event
 from tests.waiting import until
 
-pytestmark = fast_time
+pytestmark = [fast_time, pytest.mark.slow]
 
 BY_POSITION = ForeignJson(id=ForeignJson.POSITION, type="order.placed")
 

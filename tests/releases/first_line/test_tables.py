@@ -22,6 +22,8 @@ from tests.releases.stored.sites import SQLITE, Site
 from tests.stores.test_shape import ask, do
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 POSTGRESQL = pytest.param("pg_database", marks=pytest.mark.needs("postgresql"))
 only_postgresql = pytest.mark.parametrize("site", [POSTGRESQL], indirect=True)
 _GUARD = "first_release"

@@ -8,6 +8,8 @@ import subprocess
 import sys
 from dataclasses import dataclass
 
+import pytest
+
 from bothends import Service, event
 from bothends.engine.worker.application_identity import application_of
 
@@ -38,6 +40,7 @@ def test_a_saga_keeps_its_label():
     assert application_of(shop.consumers["g"]) == "saga.py:St saga.py:St saga.py:begin #d0a83764"
 
 
+@pytest.mark.slow
 def test_a_queue_of_django_tasks_keeps_its_label():
     program = """
 import django

@@ -8,7 +8,7 @@ from tests.brokers.patience import be_patient
 from tests.releases.listed import RELEASES
 from tests.releases.rolling.deployment import CONSUMERS, deployed
 
-pytestmark = pytest.mark.history
+pytestmark = [pytest.mark.history, pytest.mark.slow]
 needs = pytest.mark.needs
 LATEST = RELEASES[-1]
 

@@ -20,7 +20,7 @@ from tests.releases.stored import rows
 from tests.releases.stored.sites import SQLITE, Site
 from tests.waiting import HANG_S, until
 
-pytestmark = pytest.mark.history
+pytestmark = [pytest.mark.history, pytest.mark.slow]
 
 
 @pytest.fixture(params=["sqlite-embedded", pytest.param("postgresql-kafka", marks=pytest.mark.needs("postgresql", "kafka"))])

@@ -61,6 +61,7 @@ def test_recorded_data_is_taken_over_on_sqlite(release, check, tmp_path):
     check(Site(release, tmp_path))
 
 
+@pytest.mark.slow
 def test_a_file_that_the_second_release_stamped_as_its_own(check, tmp_path):
     check(Site(RELEASES[0], tmp_path), stamped=True)
 
@@ -70,6 +71,7 @@ def test_recorded_data_is_taken_over_on_postgresql(release, check, tmp_path, pg_
     check(Site(release, tmp_path, pg_database))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("release", RELEASES, ids=str)
 def test_recorded_data_is_taken_over_on_the_newest_postgresql(release, check, tmp_path, pg18_database):
     check(Site(release, tmp_path, pg18_database))

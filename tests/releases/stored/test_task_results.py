@@ -13,7 +13,7 @@ from tests.django.task_projects import BACKEND, effects, write_tasks
 from tests.releases.listed import BY_VERSION
 from tests.waiting import HANG_S
 
-pytestmark = pytest.mark.history
+pytestmark = [pytest.mark.history, pytest.mark.slow]
 RELEASE = BY_VERSION["0.2.0"]
 SETTINGS = f"""
 import os

@@ -10,6 +10,8 @@ import pytest
 from tests.releases.listed import ROOT
 from tests.releases.surface import public, python, recording
 
+pytestmark = pytest.mark.slow
+
 LISTED = public.listed()
 _ADD = f"add it to {public.FILE} if it is meant to be public, or use another name"
 _USUAL = {

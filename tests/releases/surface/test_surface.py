@@ -22,6 +22,7 @@ def test_names_flags_settings_routes_and_metrics_equal_the_snapshot():
     compare(recording.found("declared"), from_the_story=False)
 
 
+@pytest.mark.slow
 def test_json_fields_and_probes_equal_the_snapshot(pg_database):
     compare(recording.found("json", database=pg_database), from_the_story=True)
 

@@ -11,6 +11,8 @@ from bothends.stores.rows import OrderingKey, ParkedOrDeadMessage
 from bothends.stores.transactions import in_transaction
 from tests.stores.plans import filling, meter
 
+pytestmark = pytest.mark.slow
+
 ROWS = 10_000
 BLOCKS_MAX, ROWS_MAX, STEPS_MAX = 200, 200, 3_000
 PAGE = 10

@@ -10,6 +10,8 @@ from bothends.stores.erasure.key_search import ErasureCriteria
 from bothends.stores.steps import Sql, run
 from tests.stores.plans import filling, meter
 
+pytestmark = pytest.mark.slow
+
 FEW = 1_000
 
 

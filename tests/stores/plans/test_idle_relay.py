@@ -13,6 +13,8 @@ from bothends.stores.steps import Sql
 from tests.stores.plans import filling, meter
 from tests.waiting import until
 
+pytestmark = pytest.mark.slow
+
 LOOKS = 6
 
 

@@ -10,6 +10,8 @@ from bothends.stores.steps import Sql
 from tests.stores.plans import filling, meter
 from tests.stores.plans.test_idle_relay import idle
 
+pytestmark = pytest.mark.slow
+
 WAITING = filling.ROWS["timers"][0]
 
 

@@ -21,6 +21,8 @@ from tests.stores.plans import meter
 from tests.stores.plans.test_recurring import OF_MEMBERS
 from tests.waiting import HANG_S, until_none_left
 
+pytestmark = pytest.mark.slow
+
 WIDTH = 100
 KINDS = [event(f"wide.{n}", key="key", topic=f"wide{n}")(make_dataclass(f"Wide{n}", [("key", str)])) for n in range(WIDTH)]
 SERVERS = [

@@ -14,6 +14,8 @@ from bothends.stores.steps import run
 from tests.stores.plans import filling, meter
 from tests.stores.plans.test_recurring import BLOCKS_MAX, ROWS, ROWS_MAX, STEPS_MAX
 
+pytestmark = pytest.mark.slow
+
 WAITING = filling.ROWS["blocked_keys"][0] | {"state": "'waiting'", "turn": "g"}
 FILLING = [
     ("blocked_keys", WAITING | {"line": "'long'"}),

@@ -10,6 +10,8 @@ from bothends.stores.steps import Sql, run
 from tests.stores.plans import filling, meter
 from tests.stores.plans.test_recurring import BLOCKS_MAX, ROWS_MAX, STEPS_MAX
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("rows", [pytest.param(10_000, id="many"), pytest.param(1_000_000, id="a million")])
 @pytest.mark.parametrize("database", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql")), "sqlite"])

@@ -12,6 +12,8 @@ from tests.conftest import fresh_database
 from tests.stores.plans import filling, meter
 from tests.stores.plans.shop import Shop
 
+pytestmark = pytest.mark.slow
+
 ROWS = 10_000
 BLOCKS_MAX, ROWS_MAX, STEPS_MAX = 1_000, ROWS // 5, 2 * ROWS
 

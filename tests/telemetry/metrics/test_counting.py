@@ -50,6 +50,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 def test_embedded_workers_count_in_the_applications_registry(project: Project) -> None:
     project.place(0, 2)
     subprocess.run(
@@ -140,6 +141,7 @@ async def test_a_blocked_event_loop_is_dead_until_it_turns_again() -> None:
     await asyncio.to_thread(until, lambda: probes.look() or not probes.dead)
 
 
+@pytest.mark.slow
 def test_missing_tables_a_missing_broker_and_a_silent_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     probes, store, answers = HealthProbes(0.06), open_store(f"sqlite:///{tmp_path / 'shop.db'}"), threading.Event()
     (tmp_path / "shop.db").touch()

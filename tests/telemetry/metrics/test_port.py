@@ -20,6 +20,8 @@ from tests.cli.test_processes import APP, Project
 from tests.telemetry.metrics.scraping import address, curl, samples
 from tests.waiting import HANG_S
 
+pytestmark = pytest.mark.slow
+
 FAILING = (
     APP.replace("attempts=5", "attempts=2")
     + """

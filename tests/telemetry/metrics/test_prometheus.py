@@ -20,6 +20,8 @@ from tests.docs.pages import ROOT, blocks
 from tests.telemetry.metrics.scraping import address, curl
 from tests.waiting import HANG_S, until
 
+pytestmark = pytest.mark.slow
+
 ALERTS = ROOT / "examples/monitoring/alerts.yaml"
 GRAFANA = ALERTS.with_name("grafana.json")
 GUIDE = ROOT / "docs/how-to/metrics.md"

@@ -4,7 +4,7 @@ import pytest
 
 from tests.releases.stored.depot.sites import KINDS, WITH_DEPOT, Depot, Kind
 
-pytestmark = [pytest.mark.history, pytest.mark.parametrize("release", WITH_DEPOT, ids=str)]
+pytestmark = [pytest.mark.history, pytest.mark.parametrize("release", WITH_DEPOT, ids=str), pytest.mark.slow]
 
 
 def test_django_with_postgresql_as_the_broker(release, tmp_path, pg_database):
