@@ -71,11 +71,12 @@ except MissingExtra as error:
 @pytest.mark.slow
 def test_without_a_tasks_api_only_the_django_backend_is_missing():
     program = """
-import sys, django
+import inspect, sys, django
 from bothends import ConfigError
 django.VERSION = (5, 2, 8, "final", 0)
 sys.modules["django_tasks"] = None
 from bothends.django import tasks
+inspect.getmembers(tasks)  # freezegun reads every name of every module
 try:
     tasks.Backend
 except ConfigError as error:

@@ -2,16 +2,10 @@
 
 from __future__ import annotations
 
-from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 import django
 from django.conf import settings
-
-from bothends.errors import ConfigError
-
-if django.VERSION < (6,) and find_spec("django_tasks") is None:
-    raise ConfigError("TASKS needs Django 6, or its backport: pip install django-tasks")
 
 if TYPE_CHECKING or django.VERSION < (6,) or any(app.partition(".")[0] == "django_tasks" for app in settings.INSTALLED_APPS):
     from django_tasks import signals
