@@ -143,7 +143,7 @@ class LossCheck:
         for call in calls:
             expires_at = decode_call(call.message or b"").messages[0].expires_at
             if call.id in taken:
-                yield from rows.end(store, inbox, [call.id], checking.TAKEN)
+                yield from rows.end(store, inbox, [call.id], rows.TAKEN)
             elif call.revoked or (expires_at is not None and expires_at < self._last_s):
                 yield from rows.end(store, inbox, [call.id], "revoked" if call.revoked else "expired")
             else:

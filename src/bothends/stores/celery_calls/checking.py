@@ -19,8 +19,6 @@ from bothends.stores.celery_calls.rows import (
 )
 from bothends.stores.steps import Steps
 
-TAKEN = "its arrival is recorded only in the inbox"
-"""The note of a call that a worker has received without changing its row. Migration 15 writes it too."""
 _WORKERS_KEEP_S = 7 * 86_400.0
 _SENT = "from {s}.celery_calls where state = 'sent' and queue = :queue"
 
@@ -76,11 +74,8 @@ def read_queues(store: Store, most: int) -> Steps[list[str]]:
 
 
 def find_taken(store: Store, inbox: CallInbox, ids: Sequence[str]) -> Steps[set[str]]:
-    """Returns those of the calls that have an inbox row, and so have reached a worker.
-
-    Such a call stays ``sent`` if the inbox row is older than the call's row, since workers then drop the message as a copy.
-    That happens when a relay reads a call from the outbox again, after its row was deleted or before the table existed.
-    """
+    """Returns those of the calls that have an inbox row, and so have reached a worker. The inbox row can be older than the
+    call's row, for example if a relay has read the call from the outbox again."""
     result = yield store.admin.sql(
         "select id from {s}.inbox where consumer = :consumer and source = :source and id {text:ids}",
         consumer=(yield from store.markers.consumer_number(inbox.key(""))),

@@ -69,6 +69,8 @@ def arrive(store: Store, inbox: CallInbox, arrival: Arrival, lease_s: float, kee
         return Admission(is_copy=True)
     first = yield from store.markers.add(inbox.key(arrival.id), arrival.publish_id, None, keep_s=keep_s, wait=True)
     if first is not None and first.hash != arrival.publish_id:
+        if call is not None and call.state in ("waiting", "sent"):  # the first message arrived before this row existed
+            yield from rows.end(store, inbox, [call.id], rows.TAKEN)
         return Admission(is_copy=True)
     if call is None or call.state == "ended" or call.failed:
         return Admission()

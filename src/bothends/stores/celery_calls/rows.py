@@ -21,6 +21,8 @@ COLUMNS = (
 )
 DISCARDED, ERASED = "discarded", "erased"
 """The notes of the calls that an operator has ended."""
+TAKEN = "its arrival is recorded only in the inbox"
+"""The note of a call that a worker has received without changing its row. Migration 15 writes it too."""
 LETTER_CLOSED = "its dead letter was closed"
 """The note of a dead call whose dead letter was closed without a change to this row."""
 
