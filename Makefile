@@ -43,13 +43,14 @@ test: ## install what is needed, and run the static checks and the tests that ar
 	wait
 	$(PYTEST)
 
-# After a demo with faults, the Pub/Sub emulator keeps thousands of threads. pytest starts it again when it is needed.
+# pytest exits with 5 if it has left out all tests of a folder, and says why.
+# After a demo with faults, the Pub/Sub emulator keeps thousands of threads. pytest starts it again unless its URL is set.
 test-all: $(STAMP) ## run every test, one folder after another (hours) [FOLDERS="tests/core tests/cli"]
 	@failed=
 	for folder in $(FOLDERS); do
 	    echo "$$folder"
-	    $(PYTEST) -m "" "$$folder" || failed+=" $$folder"
-	    scripts/services down pubsub
+	    $(PYTEST) -m "" "$$folder" || (($$? == 5)) || failed+=" $$folder"
+	    [[ -n $${BOTHENDS_TEST_PUBSUB_URL-} ]] || scripts/services down pubsub
 	done
 	[[ -z $$failed ]] || { echo "FAILED:$$failed" >&2; exit 1; }
 
