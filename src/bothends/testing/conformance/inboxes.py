@@ -432,6 +432,15 @@ class ManualInboxConformance(StoreConformanceBase):
         found = work.store.admin.sql(query, **work.store.markers.parameters(_INBOX_KEY))
         assert [bytes(hash) for (hash,) in work.executor.execute(found).rows] == [b"hash"]
 
+    def test_only_the_ids_of_one_consumer_and_source_are_found(self, work: Work) -> None:
+        """Fails: a Celery task runs again after another attempt has taken effect, or is skipped for another task's call."""
+        markers = work.store.markers
+        others = StandaloneInboxKey("shop.stock", "other", "m2"), StandaloneInboxKey("shop.other", "shop", "m3")
+        with work.transaction():
+            for key in (_INBOX_KEY, *others):
+                work.do(markers.add(key, b"hash", None, keep_s=math.inf, wait=True))
+            assert work.do(markers.find_ids(_INBOX_KEY, ["m1", "m2", "m3", "m4"])) == {"m1"}
+
     def test_a_worker_takes_over_the_rows_of_a_loop(self, work: Work) -> None:
         """Fails: after an application moves from its own consume loop to a worker, all old messages take effect again."""
         with work.transaction():
