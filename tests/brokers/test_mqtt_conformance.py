@@ -11,9 +11,11 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
 from bothends.stores import Store
 from bothends.testing.conformance.queue_brokers import QueueConformance
+from tests.brokers.basics import slow_except_queue_basics
 from tests.brokers.mosquitto import be_patient_with_mqtt, plain
 
 
+@slow_except_queue_basics
 class TestMqtt(QueueConformance):
     """``queue:FILTER`` keeps order and is no queue of another program, so test_mqtt.py has its tests."""
 

@@ -10,6 +10,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
 from bothends.stores import open_store
 from bothends.testing.conformance.brokers import BrokerConformance
+from tests.brokers.basics import slow_except_log_basics
 from tests.stores.conftest import pg15_url, sqlite_url  # noqa: F401
 
 pytestmark = pytest.mark.usefixtures("patient")
@@ -26,9 +27,11 @@ class Redis(BrokerConformance):
 
 
 @pytest.mark.needs("postgresql")
+@slow_except_log_basics
 class TestRedisWithPostgresql(Redis):
     store = "pg15_url"
 
 
+@slow_except_log_basics
 class TestRedisWithSqlite(Redis):
     store = "sqlite_url"

@@ -82,6 +82,7 @@ class OnPostgresql(StoreConformance):
         work.rows(f"select setval('{sequence}', (last_value / :rows + 2) * :rows) from {sequence}", rows=CHILD_ROWS)
 
 
+@pytest.mark.slow
 class TestPostgresql15(OnPostgresql):
     @pytest.fixture
     def store(self, postgresql15: Store) -> Store:

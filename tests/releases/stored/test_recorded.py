@@ -56,7 +56,7 @@ def check(take_over, monkeypatch):
     return check
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=str)
+@pytest.mark.parametrize("release", slow_except_latest(RELEASES))
 def test_recorded_data_is_taken_over_on_sqlite(release, check, tmp_path):
     check(Site(release, tmp_path))
 
