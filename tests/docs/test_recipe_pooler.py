@@ -183,7 +183,9 @@ class Example:
         ports = {port for (port,) in sessions}
         servers += self._admin.execute("show servers").fetchall()  # PgBouncer may have opened another one meanwhile
         now["direct"], now["all"] = len(ports - {row["local_port"] for row in servers}), len(ports)
-        now["maxwait"] = self.pool("shop_work")["maxwait"]
+        # Clients also wait while PgBouncer opens server connections, which takes seconds on a busy machine.
+        pool = self.pool("shop_work")
+        now["seconds waited for a full pool"] = pool["maxwait"] if pool["sv_active"] >= WORK_POOL else 0
         self.peaks |= now
 
     def until(self, what: Callable[[], object]) -> None:
@@ -250,7 +252,7 @@ def test_the_numbers_hold_while_every_handler_and_web_request_is_blocked(example
     assert peaks["bothends handlers"] == WORKERS * HANDLERS
     assert peaks["clients of shop_work"] <= WORK_CLIENTS
     assert WORKERS * HANDLERS < peaks["servers of shop_work"] <= WORK_POOL
-    assert peaks["maxwait"] == 0
+    assert peaks["seconds waited for a full pool"] == 0
     assert (peaks["clients of shop_web"], peaks["servers of shop_web"]) == (WEB_CLIENTS, WEB_POOL)
     assert RELAYS <= peaks["direct"] <= RELAY_CONNECTIONS
     assert peaks["all"] <= WORK_POOL + WEB_POOL + RELAY_CONNECTIONS
