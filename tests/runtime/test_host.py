@@ -107,6 +107,8 @@ def simulated_process(desk: Desk, broker: Broker, consumers: int, jobs: int = 0)
     with pytest.MonkeyPatch.context() as patch, staged() as stage:
         patch.setattr(verifier, "threading", Threading)
         patch.setattr(verifier, "_POLL_S", 1.0)
+        # Gaps between heartbeats go by the database's real clock, so a stall would cost each consumer a transaction.
+        patch.setattr("bothends.engine.worker.maintenance.WORKER_GONE_S", HANG_S)
         patch.setattr("bothends.engine.worker.worker._IDLE_POLL_S", 5.0)
         stage.on_forward = age
         store: Any = Counted(desk.store, stage)
