@@ -175,21 +175,51 @@ def test_a_queue_is_no_topic_and_a_topic_no_queue(busy: ServiceBusBroker) -> Non
 FOREIGN = f"queue:{{}}/subscriptions/{GROUP}"
 
 
+def risks_of(broker: ServiceBusBroker, topic: str, *, ordered: bool) -> list[tuple[str, str]]:
+    consumer = Service("shop", database="sqlite://").consumer("stock", topic=topic, ordered=ordered)
+    consumer.handle(event("order.placed")(make_dataclass("OrderPlaced", [])))(lambda order: None)
+    return [(risk.level, risk.fix) for risk in queues.risks(consumer, lambda: GROUP, broker, 0)]
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize(("form", "ordered"), [("{}", True), (FOREIGN, True), (FOREIGN, False)], ids=["own", "foreign", "any"])
-def test_a_topic_that_does_not_support_ordering_is_reported_and_stops_no_consumer(
-    broker: ServiceBusBroker, topic: str, admin: Any, caplog: pytest.LogCaptureFixture, form: str, ordered: bool
+@pytest.mark.parametrize("form", ["{}", FOREIGN], ids=["own", "foreign"])
+def test_an_ordered_consumer_is_refused_until_its_topic_supports_ordering(
+    broker: ServiceBusBroker, topic: str, admin: Any, form: str
 ) -> None:
     admin.update_topic(admin.get_topic(topic), support_ordering=False)
     assert [risk.rule for risk in broker.risks(topic)] == ["servicebus-ordering"]
     publish(broker, events(topic, 0, 1))
-    with closing(Taker(broker, GROUP, form.format(topic), ordered=ordered)) as taker:
+    with (
+        pytest.raises(ConfigError, match=f"the topic {topic} can change the order.*SupportOrdering.*ordered=False"),
+        closing(Taker(broker, GROUP, form.format(topic), ordered=True)) as taker,
+    ):
+        taker.drain(1)
+    [(level, fix)] = risks_of(broker, form.format(topic), ordered=True)
+    assert (level, "set SupportOrdering to true" in fix) == ("error", True)
+
+    admin.update_topic(admin.get_topic(topic), support_ordering=True)
+    assert risks_of(broker, form.format(topic), ordered=True) == []
+    with closing(Taker(broker, GROUP, form.format(topic), ordered=True)) as taker:
         assert len(taker.drain(1)) == 1
-    assert caplog.text.count("order_not_promised") == ordered
-    consumer = Service("shop", database="sqlite://").consumer("stock", topic=form.format(topic), ordered=ordered)
-    consumer.handle(event("order.placed")(make_dataclass("OrderPlaced", [])))(lambda order: None)
-    found = queues.risks(consumer, lambda: GROUP, broker, 0)
-    assert [(risk.level, risk.rule) for risk in found] == [("error", "servicebus-ordering")] * ordered
+
+
+@pytest.mark.slow
+def test_an_unordered_consumer_reads_a_topic_that_does_not_support_ordering(
+    broker: ServiceBusBroker, topic: str, admin: Any
+) -> None:
+    admin.update_topic(admin.get_topic(topic), support_ordering=False)
+    publish(broker, events(topic, 0, 1))
+    with closing(Taker(broker, GROUP, FOREIGN.format(topic), ordered=False)) as taker:
+        assert len(taker.drain(1)) == 1
+    assert risks_of(broker, FOREIGN.format(topic), ordered=False) == []
+
+
+def test_a_partitioned_topic_is_not_told_to_set_what_has_no_effect_there(front: Front, busy: ServiceBusBroker) -> None:
+    busy.create_topic("t", 1)
+    busy.queues.create(GROUP, "t")
+    front.namespace.entities["t"].settings |= {"EnablePartitioning": "true", "SupportOrdering": "false"}
+    [(level, fix)] = risks_of(busy, FOREIGN.format("t"), ordered=True)
+    assert (level, "without partitioning" in fix) == ("error", True)
 
 
 def test_limits_that_differ_from_ours_are_reported(front: Front, busy: ServiceBusBroker) -> None:

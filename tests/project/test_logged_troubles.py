@@ -131,7 +131,6 @@ ONLY_LOGGED = {
     "circuit_value_unreadable",
     "memory_limit_too_low",
     "never_replaced",
-    "order_not_promised",
     "protobuf_unchecked",
 }
 """Tell of a check that was left out for a type of message, or of a setting or listener that ``doctor`` reports or that is

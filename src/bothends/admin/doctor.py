@@ -171,10 +171,10 @@ def _of_topic(broker: Broker, topic: str, outage_s: float) -> Iterator[Configura
 
 def _manifest_queue_risks(console: AdminSession, consumer: Consumer) -> Iterator[ConfigurationRisk]:
     for queue in queues.manifest_queues(console, consumer.service.name):
-        if queue.consumer is consumer and ((state := queue.queues.state(queue.group, queue.topic)) is None or state.broken):
-            what = (
-                f"the consumer has no queue for {queue.topic}" if state is None else f"{state.name} is broken ({state.broken})"
-            )
+        if queue.consumer is not consumer:
+            continue
+        if (state := queue.queues.state(queue.group, queue.topic)) is None or (why := state.broken or state.disorder):
+            what = f"the consumer has no queue for {queue.topic}" if state is None else f"{state.name} is broken ({why})"
             fix = "run `bothends topics create`" if state is None else "`bothends topics resources` shows the required settings"
             # Only a warning: the consumer's events still arrive, and another application may have turned the manifests on.
             yield ConfigurationRisk("warning", "manifest-queue", f"{what}, so lost events would not be detected", fix)

@@ -245,8 +245,6 @@ def _queue_risks(consumer: Consumer, state: QueueState, outage_s: float) -> Sequ
             check_order(consumer.name, state)
     except ConfigError as error:
         queue_risks.append(_refused(error))
-    if consumer.ordered and state.disorder is not None:
-        queue_risks.append(state.disorder._replace(level="error"))
     if state.keep_s is not None and state.keep_s < outage_s:
         queue_risks.append(
             ConfigurationRisk(

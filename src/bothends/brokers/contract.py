@@ -415,8 +415,9 @@ class QueueState(NamedTuple):
     broken: str = ""
     """Why events of the topic do not reach the queue, or arrive changed, and what to do. Empty: no reason is known."""
     risks: tuple[ConfigurationRisk, ...] = ()
-    disorder: ConfigurationRisk | None = None
-    """A setting by which it may lose the order although it is ``ordered``. That stops no consumer."""
+    disorder: str = ""
+    """Why events can reach the queue in another order than they were published in, and what to do. Empty: no reason is
+    known."""
     lease_s: float | None = None
     """For how long a message stays hidden if its worker dies, or never gets it."""
 

@@ -131,8 +131,6 @@ class QueueSubscription:
             raise ConfigError(f"consumer {place.group}: {state.name!r}: {state.broken}")
         if self._ordered:
             check_order(place.group, state)
-            if (risk := state.disorder) is not None and place.topic not in self._states:
-                _log.warning("order_not_promised", consumer=place.group, topic=place.topic, effect=risk.what, do=risk.fix)
         if self._database is not None and queue_of(place.topic) is None:
             check_claim(place.group, state.owner, self._database)
             if state.owner is None:
@@ -303,6 +301,8 @@ def check_order(group: str, state: QueueState) -> None:
     """Raises ConfigError if a later message of a key can overtake an earlier one in this queue."""
     if not state.ordered:
         raise _no_order(group, state.name)
+    if state.disorder:
+        raise ConfigError(f"consumer {group}: {state.disorder}, or set ordered=False if the handlers do not need ordering")
     if has_low_limit(state):
         raise ConfigError(
             f"consumer {group}: {state.name!r} removes a message after {state.deliveries_max} deliveries, and a worker crash "

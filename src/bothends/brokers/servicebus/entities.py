@@ -162,7 +162,7 @@ class ServiceBusAdmin:
         return QueueState(
             str(address),
             ordered=source.has_sessions,
-            disorder=disorder_of(address.name, topics[0]) if topics else None,
+            disorder=disorder_of(address.name, topics[0]) if topics else "",
             waiting=counts.active_message_count,
             keep_s=keep.total_seconds() if keep < FOREVER else None,
             id=source.id,
@@ -309,12 +309,17 @@ def _bring_about(what: object, look: Callable[[], Any], change: Callable[[], obj
     )
 
 
-def disorder_of(name: str, topic: Any) -> ConfigurationRisk | None:
-    """Returns the risk of a topic that may pass its messages on in any order, even to sessions."""
+def disorder_of(name: str, topic: Any) -> str:
+    """Returns why a topic may pass its messages on in any order, even to sessions, and what to do. Empty: it keeps the order,
+    or the server does not tell. SupportOrdering has no effect on a partitioned topic."""
     if topic.support_ordering is not False:
-        return None
-    fix = "set SupportOrdering to true on the topic"
-    return ConfigurationRisk("warning", "servicebus-ordering", f"{name} can change the order of a key's events", fix)
+        return ""
+    fix = (
+        "create it without partitioning, and with SupportOrdering"
+        if topic.enable_partitioning
+        else "set SupportOrdering to true on it"
+    )
+    return f"the topic {name} can change the order of a key's events; {fix}"
 
 
 def topic_risks(name: str, settings: Any, message_bytes: int) -> Iterator[ConfigurationRisk]:
@@ -331,7 +336,7 @@ def topic_risks(name: str, settings: Any, message_bytes: int) -> Iterator[Config
             "error", "servicebus-express", f"{name} confirms messages before it has stored them", "set EnableExpress to false"
         )
     if disorder := disorder_of(name, settings):
-        yield disorder
+        yield ConfigurationRisk("warning", "servicebus-ordering", *disorder.split("; "))
     window = settings.duplicate_detection_history_time_window
     if settings.requires_duplicate_detection and window and window > DUPLICATE_WINDOW:
         yield ConfigurationRisk(
