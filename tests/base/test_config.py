@@ -69,7 +69,7 @@ def test_the_first_source_that_has_it_wins(tmp_path: Path) -> None:
 
 def test_defaults_say_that_they_are() -> None:
     found = settings()
-    assert (found.partitions, found.stop_timeout_s, found.lease_s, found.create_topics) == (8, 20.0, 4.0, False)
+    assert (found.partitions, found.stop_timeout_s, found.lease_s, found.create_topics) == (8, 35.0, 4.0, False)
     assert set(found.origins.values()) == {"default"}
     assert found.database_url is None
 

@@ -10,6 +10,8 @@ import psycopg
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from bothends import Service
+from bothends.base.config.settings import Settings
 from bothends.brokers.kafka.risks import topic_risks
 from bothends.stores import open_store, schema_detection
 from bothends.stores.schema_detection import columns_file
@@ -166,6 +168,14 @@ def test_a_call_that_may_outlast_a_stop(
     monkeypatch.setenv("BOTHENDS_STOP_TIMEOUT_S", str(stop_s))
     set_up(bothends)
     assert rules(bothends) == found
+
+
+def test_the_default_stop_outlasts_the_default_timeout(bothends: Cli, project: Path) -> None:
+    job = 'inventory.job("report", cron="0 3 * * *", effects=True, owner="team-stock")(lambda run, ctx: None)\n'
+    (project / "shop.py").write_text(SHOP.replace("handle(OrderCreated)", "handle(OrderCreated, effects=True)") + job)
+    set_up(bothends)
+    assert rules(bothends, "--strict") == []
+    assert Settings().stop_timeout_s > Service("shop").consumer("stock").timeout_s
 
 
 def test_a_consumer_without_handlers_and_a_broker_in_memory(

@@ -96,7 +96,7 @@ class Compose:
 
 def stop_during_a_handler(workers: Sequence[Container], grace_s: float, database: Database) -> None:
     """The handler that is running at SIGTERM commits, and the workers exit within their grace period."""
-    assert grace_s > STOP_S == 23
+    assert grace_s > STOP_S == 38
     waiting = "select 1 from pg_locks where relation = 'reserved'::regclass and not granted"
     with psycopg.connect(database.superuser_url) as blocker:
         blocker.execute("lock table reserved")

@@ -22,7 +22,7 @@ from bothends.errors import BothendsError, ConfigError, RegistryError
 from bothends.service import Consumer, Service
 from bothends.service.application import LoadedApplication
 from bothends.service.assumed_topic import find_assumed_topic
-from bothends.service.handlers import TASK_TIMEOUT_S
+from bothends.service.handlers import JOB_TIMEOUT_S, TASK_TIMEOUT_S
 from bothends.stores import schema, schema_detection
 from bothends.stores.faults import fault_of, sqlstate_of
 from bothends.stores.operations import cause_rows
@@ -181,8 +181,10 @@ def _manifest_queue_risks(console: AdminSession, consumer: Consumer) -> Iterator
 
 
 def _stop_timeout_risks(consumer: Consumer, stop_timeout_s: float) -> Iterator[ConfigurationRisk]:
-    """Yields a warning if a handler or task with external effects may run longer than ``stop_timeout_s``. A task's default
-    timeout is ignored, since an interrupted task only runs again."""
+    """Yields a warning if a handler or task with external effects may run longer than ``stop_timeout_s``. The default
+    timeouts of tasks and jobs are ignored, since they only end a run that hangs, and do not say how long a run takes."""
+    if consumer.schedule is not None and consumer.timeout_s == JOB_TIMEOUT_S:
+        return
     has_effects = any(handler.effects for handler in consumer.handlers.values())
     tasks = [variant for handler in consumer.handlers.values() for variant in handler.variants]
     longest_s = max((task.timeout_s or 0.0 for task in tasks if task.effects and task.timeout_s != TASK_TIMEOUT_S), default=0.0)

@@ -1,6 +1,9 @@
 """Divides up the time of a graceful shutdown. Runs in progress get all of ``stop_timeout_s``, and the clean-up comes after
 it."""
 
+STOP_TIMEOUT_S = 35.0
+"""The default ``stop_timeout_s``. It outlasts a run with a consumer's default ``timeout_s`` of 30 seconds, even one that begins
+in the first tenth of the stop, as a message that was already taken from a queue may."""
 _LEAVE_S = 1.0
 """Seconds in which a worker leaves its group and writes its last report."""
 

@@ -21,8 +21,9 @@ from pathlib import Path
 from typing import Any
 
 from bothends.base.system.processes import read_all_stats
+from bothends.core.stop_times import STOP_TIMEOUT_S
 
-STOP_S = 30.0
+STOP_S = STOP_TIMEOUT_S + 10
 OUTCOMES = ("processed", "duplicate", "conflict", "parked", "dead", "ignored")
 RESTARTS_MAX = 20
 """How many times in a row a process may exit on its own before the demo run gives up."""
@@ -120,7 +121,7 @@ class DemoProcess:
             self.stop_by = time.monotonic() + STOP_S
 
     def has_stopped(self) -> bool:
-        """Returns whether the process has ended since ``begin_stop``. Kills it after 30 s."""
+        """Returns whether the process has ended since ``begin_stop``. Kills it after ``STOP_S``."""
         if self.running is None or self.running.poll() is not None:
             return True
         if time.monotonic() > self.stop_by:

@@ -24,7 +24,7 @@ from dataclasses import dataclass, field
 from bothends.base.system.deadline import QUIET_S, SharedDeadlineMemory
 from bothends.base.system.processes import children, is_stopped, reap_orphans
 from bothends.core.backoff import Backoff
-from bothends.core.stop_times import whole_stop_s
+from bothends.core.stop_times import STOP_TIMEOUT_S, whole_stop_s
 from bothends.runtime.child_link import (
     DONE,
     MAY_RETIRE,
@@ -141,7 +141,7 @@ class Supervisor:
         self,
         assignments: Sequence[ChildProcessAssignment],
         *,
-        stop_timeout_s: float = 20.0,
+        stop_timeout_s: float = STOP_TIMEOUT_S,
         silence_s: float = SILENCE_S,
         early: list[SpareProcess] | None = None,
         spares: int = 0,

@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from bothends.stores import Store
 
 
+JOB_TIMEOUT_S = 3600.0
+"""The default ``timeout_s`` of jobs."""
 TASK_TIMEOUT_S = 300.0
 """The default ``timeout_s`` of Django's tasks."""
 

@@ -88,7 +88,7 @@ class Workers(Several):
                 transaction_s=math.inf,
                 features=wiring,
             )
-            worker.run(process.stopping, process.stopping.__class__())
+            worker.run(process.stopping, process.stopping.__class__(), stop_timeout_s=20.0)
             leave()  # handlers that hang do not keep a process
 
         return self.simulation.start("worker", main)

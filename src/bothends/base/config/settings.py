@@ -14,6 +14,7 @@ from typing import Any, Literal
 
 import msgspec
 
+from bothends.core.stop_times import STOP_TIMEOUT_S
 from bothends.errors import ConfigError
 
 EXAMPLES = "90s, 30m, 1.5h or 2d"
@@ -175,9 +176,10 @@ class Settings:
         bool, False, "Whether relays and workers create missing topics when they start. This setting is meant for development."
     )
     stop_timeout_s: float = _seconds(
-        20.0,
+        STOP_TIMEOUT_S,
         "How long running handlers get to finish when a process is asked to stop. Handlers that are still running after this "
-        "time are rolled back, and the process exits within another 3 seconds.",
+        "time are rolled back, and the process exits within another 3 seconds. Let your process manager wait 10 seconds "
+        "longer than this.",
         low=0,
         high=86_400,
     )

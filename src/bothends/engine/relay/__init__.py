@@ -14,6 +14,7 @@ from bothends.base.system.waiting import while_waiting
 from bothends.base.system.wakeup import RelayWakeUpSocket, database_of
 from bothends.brokers.contract import Broker
 from bothends.core.backoff import Backoff, BrokerCircuitBreaker
+from bothends.core.stop_times import STOP_TIMEOUT_S
 from bothends.engine.relay.broker_receipts import BrokerReceiptRecorder
 from bothends.engine.relay.events import Observe, PublishingPausedNotice, RelayDatabaseUnavailable, RelayLeaseLostNotice
 from bothends.engine.relay.hooks import RelayFeatureHooks
@@ -75,7 +76,9 @@ class Relay:
     def _count_iteration(self) -> None:
         self.loop_count += 1
 
-    def run(self, stop: threading.Event, ready: threading.Event | None = None, *, stop_timeout_s: float = 20.0) -> None:
+    def run(
+        self, stop: threading.Event, ready: threading.Event | None = None, *, stop_timeout_s: float = STOP_TIMEOUT_S
+    ) -> None:
         """Publishes until ``stop`` is set, then waits at most ``stop_timeout_s`` seconds for the broker to confirm what
         was sent. Sets ``ready`` when this relay has a lease for the first time.
 

@@ -30,7 +30,7 @@ from bothends.brokers.log.broker import RecordsBroker
 from bothends.brokers.time_limit import stopping_when
 from bothends.core.capacity import ParkedMessageLimits
 from bothends.core.connection_loans import THREADS
-from bothends.core.stop_times import rollback_s
+from bothends.core.stop_times import STOP_TIMEOUT_S, rollback_s
 from bothends.core.thread_context import Suspension
 from bothends.engine.handling.running.middleware import check_middleware
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
@@ -194,7 +194,7 @@ class Worker:
         """The time at which the broker's latest denial of access counts as over. An assignment does not show that, because a
         member that may not read is still given partitions."""
 
-    def run(self, stop: threading.Event, ready: threading.Event, *, stop_timeout_s: float = 20.0) -> None:
+    def run(self, stop: threading.Event, ready: threading.Event, *, stop_timeout_s: float = STOP_TIMEOUT_S) -> None:
         """Consumes until ``stop`` is set. Runs that have begun then have ``stop_timeout_s`` seconds to finish, and are rolled
         back after that (``core/stop_times.py``).
 
