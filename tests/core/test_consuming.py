@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+from collections.abc import Callable, Coroutine
 
 import pytest
 from hypothesis import given
@@ -13,9 +15,11 @@ from bothends.base.codecs import outbox_rows
 from bothends.core.consuming import (
     HISTORY_MAX,
     REASON_MAX,
+    FailureDecision,
     HandlerTimeout,
     OutcomeUnknown,
     SwallowedError,
+    as_bug,
     decide_crash,
     decide_failure,
     fingerprint,
@@ -85,7 +89,32 @@ def test_hold_is_a_matter_of_the_policy_and_of_unknown_outcomes() -> None:
     assert decide_failure(Retry(then="hold"), Permanent("no"), attempts=0).hold
     assert not decide_failure(Retry(then="hold"), ValueError(), attempts=0).hold
     assert not decide_failure(Retry(), Permanent("no"), attempts=0).hold
-    assert decide_failure(Retry(), OutcomeUnknown("?"), attempts=0).hold
+    assert decide_failure(Retry(then="pass"), OutcomeUnknown("?"), attempts=0, is_reported=True).hold
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        ValueError(),
+        Transient(),
+        HandlerTimeout(),
+        SwallowedError(),
+        HandlerEndedTransaction("committed"),
+        Undecodable("no JSON"),
+        as_bug(Permanent("the handler has not committed")),
+    ],
+)
+def test_a_failure_that_nobody_has_decided_holds_unless_its_caller_is_told(error: Exception) -> None:
+    assert decide_failure(Retry(1), error, attempts=0).hold
+    assert not decide_failure(Retry(1), error, attempts=0, is_reported=True).hold
+    assert not decide_failure(Retry(1, then="pass"), error, attempts=0).hold
+
+
+@pytest.mark.parametrize("is_reported", [False, True])
+def test_crashes_hold_unless_the_caller_is_told(is_reported: bool) -> None:
+    dead = decide_crash(Retry(), attempts=0, crashes=2, is_reported=is_reported)
+    assert dead is not None
+    assert dead.hold is not is_reported
 
 
 def test_crashes_have_a_limit_of_their_own() -> None:
@@ -220,3 +249,68 @@ def test_in_a_group_of_errors_the_decisive_one_counts() -> None:
     assert decide_failure(Retry(permanent=[KeyError]), ExceptionGroup("", [KeyError("x")]), attempts=0).fate == "dead"
     two = ExceptionGroup("two", [KeyError("x"), ValueError("y")])
     assert decide_failure(Retry(), two, attempts=0).error.startswith("ExceptionGroup: two")
+
+
+def nested(depth: int, *errors: Exception) -> Exception:
+    group = ExceptionGroup("a TaskGroup's", errors)
+    for _ in range(depth - 1):
+        group = ExceptionGroup("an outer TaskGroup's", [group])
+    return group
+
+
+class InvalidFields(ExceptionGroup[Exception]):
+    pass
+
+
+@pytest.mark.parametrize("depth", [1, 2, 2_000])
+@pytest.mark.parametrize(
+    ("retry", "errors", "judged"),
+    [
+        (Retry(permanent=[KeyError]), [KeyError()], ("dead", "permanent", False)),
+        (Retry(permanent=[KeyError]), [KeyError(), KeyError()], ("dead", "permanent", False)),
+        (Retry(permanent=[KeyError]), [RetryAfter(1), ValueError(), KeyError()], ("dead", "permanent", False)),
+        (Retry(permanent=[Exception], transient=[OSError]), [OSError(), TimeoutError()], ("retry", "handler_error", False)),
+        (Retry(permanent=[InvalidFields]), [InvalidFields("", [KeyError()])], ("dead", "permanent", False)),
+        (Retry(), [ValueError(), Undecodable("no JSON")], ("dead", "undecodable", True)),
+        (Retry(), [ValueError(), HandlerEndedTransaction("committed")], ("dead", "transaction_ended", True)),
+        (Retry(), [Permanent("no"), OutcomeUnknown("?")], ("dead", "outcome_unknown", True)),
+        (Retry(), [*(ValueError() for _ in range(1_500)), Permanent("no")], ("dead", "permanent", False)),
+    ],
+)
+def test_a_group_is_judged_by_the_errors_inside_it(
+    retry: Retry, errors: list[Exception], judged: tuple[str, str, bool], depth: int
+) -> None:
+    failure = decide_failure(retry, nested(depth, *errors), attempts=0)
+    assert (failure.fate, failure.reason, failure.hold) == judged
+
+
+def test_a_group_waits_for_its_longest_delay() -> None:
+    assert decide_failure(Retry(), nested(1, RetryAfter(1), nested(2, RetryAfter(600))), attempts=0).delay_s == 600
+
+
+async def look_up_price() -> None:
+    raise KeyError("price")
+
+
+async def look_up_stock() -> None:
+    raise KeyError("stock")
+
+
+def failure_of_tasks(depth: int, *functions: Callable[[], Coroutine[None, None, None]]) -> FailureDecision:
+    async def run(depth: int) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            for coroutine in [run(depth - 1)] if depth > 1 else [function() for function in functions]:
+                tasks.create_task(coroutine)
+
+    with pytest.raises(ExceptionGroup) as raised:
+        asyncio.run(run(depth))
+    return decide_failure(Retry(), raised.value, attempts=0)
+
+
+def test_a_group_has_the_fingerprint_of_the_kinds_of_errors_inside_it() -> None:
+    price, stock = failure_of_tasks(1, look_up_price), failure_of_tasks(1, look_up_stock)
+    both = failure_of_tasks(1, look_up_price, look_up_stock)
+    assert len({price.fingerprint, stock.fingerprint, both.fingerprint}) == 3
+    again = failure_of_tasks(3, look_up_price, look_up_price)
+    assert (again.fingerprint, again.error) == (price.fingerprint, "KeyError: 'price'")
+    assert failure_of_tasks(2, look_up_stock, look_up_price, look_up_stock).fingerprint == both.fingerprint

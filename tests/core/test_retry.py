@@ -2,6 +2,8 @@ import copy
 import dataclasses
 import json
 import pickle
+from datetime import timedelta
+from typing import Any
 
 import msgspec
 import pydantic
@@ -9,14 +11,53 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bothends import Retry
+from bothends import Retry, Service
 from bothends.core.retry import DELAY_MAX_S
 
 
 def test_defaults_are_those_of_the_documentation() -> None:
-    retry = Retry()
-    assert (retry.attempts, retry.first_s, retry.factor, retry.cap_s) == (5, 1.0, 2.0, 300.0)
-    assert (retry.then, retry.crashes) == ("pass", 2)
+    retry = Service("shop").consumer("stock").retry
+    assert (retry.attempts, retry.first_s, retry.factor, retry.cap_s, retry.crashes) == (12, 1.0, 2.0, 300.0, 2)
+    assert round(sum(retry.delay_s(failures, 0.5) for failures in range(1, 12)) / 60) == 16
+
+
+@dataclasses.dataclass
+class Trip:
+    nights: int = 0
+
+
+def policy_in(place: str, retry: Retry) -> Retry:
+    service = Service("shop", publish=retry)
+    match place:
+        case "publish":
+            return service.publish
+        case "saga":
+            service.saga("it", state=Trip, key="id", retry=retry)
+        case "job":
+            service.job("it", every=timedelta(hours=1), retry=retry)
+        case "queue":
+            service.consumer("it", topic="queue:mails", ordered=False, retry=retry)
+        case _:
+            service.consumer("it", gap="pass" if place == "gaps" else "wait", retry=retry)
+    return service.consumers["it"].retry
+
+
+@pytest.mark.parametrize(
+    ("place", "attempts", "then"),
+    [
+        ("consumer", 12, "default"),
+        ("gaps", 12, "pass"),
+        ("queue", 12, "pass"),
+        ("saga", 5, "pass"),
+        ("job", 5, "pass"),
+        ("publish", 10, "hold"),
+    ],
+)
+def test_what_a_policy_does_not_name_is_the_default_of_its_place(place: str, attempts: int, then: Any) -> None:
+    assert policy_in(place, Retry(first_s=2)) == Retry(attempts, first_s=2, then=then)
+    assert policy_in(place, Retry(attempts=3)) == Retry(3, then=then)
+    assert policy_in(place, Retry(attempts=None)) == Retry(None, then=then)
+    assert policy_in(place, Retry(then="pass")) == Retry(attempts, then="pass")
 
 
 def test_delays_double_up_to_the_cap() -> None:
@@ -68,6 +109,7 @@ def test_attempts_count_runs_in_all() -> None:
         {"attempts": 0},
         {"attempts": -1},
         {"attempts": True},
+        {"attempts": "5"},
         {"crashes": 0},
         {"first_s": -1},
         {"factor": 0.5},
@@ -101,5 +143,6 @@ def test_a_policy_can_be_read_from_settings() -> None:
     assert msgspec.convert({"attempts": 3}, Retry) == Retry(3)
     assert msgspec.to_builtins(Retry(3))["attempts"] == 3
     assert Retry(**json.loads(json.dumps(dataclasses.asdict(Retry(3))))) == Retry(3)
+    assert msgspec.convert({}, Retry) == msgspec.convert(msgspec.to_builtins(Retry()), Retry) == Retry()
     model = pydantic.create_model("Config", retry=(Retry, ...))
     assert model.model_validate_json(model(retry=Retry(3)).model_dump_json()).model_dump()["retry"]["attempts"] == 3

@@ -47,6 +47,23 @@ def test_a_harness_fires_a_debounce_at_its_limit_with_the_last_event():
         assert h.settle().published(Quiet) == [Quiet("a", 2)]
 
 
+def test_the_retries_of_a_failing_message_fire_no_timer(database_url):
+    service, attempts = shop(), []
+
+    @service.consumer("prices").handle(Changed)
+    def price(change, ctx):
+        attempts.append(ctx.attempt)
+        raise OSError("the price service is down")
+
+    with Harness(service, database=database_url) as h:
+        h.connection().execute("begin")
+        service.outbox.add(h.connection(), Changed("a", 1))
+        h.connection().execute("commit")
+        assert h.settle().published(Quiet) == []
+        assert (attempts, len(h.dead)) == (list(range(1, 13)), 1)
+        assert h.advance(5 * MINUTE).settle().published(Quiet) == [Quiet("a", 1)]
+
+
 def test_a_scenario_plays_a_timer_when_its_clock_has_moved():
     service = shop()
     service.consumer("mails", topic="shop.events").handle(Quiet)(lambda quiet: None)

@@ -20,6 +20,7 @@ from bothends.celery.failures import LETTER_HASH_HEADER
 from bothends.celery.transactions import use_transaction
 from bothends.core.content_hash import content_hash
 from bothends.core.message_names import CELERY_CALL_HEADER, CELERY_TASK_TYPE
+from bothends.core.retry import BUILT_IN_RETRY
 from bothends.errors import Permanent
 from bothends.stores.caller_transaction import join
 from bothends.stores.celery_calls import rows
@@ -50,7 +51,7 @@ def declare_consumer(app: Any, database: CeleryDatabase) -> None:
             with use_transaction(ctx):
                 app.send_task(call["task"], call["args"], call["kwargs"], serializer=serializer, **_HIDDEN, **call["options"])
 
-    consumer = database.service.consumer(NAME, topic=(), inbox=False)
+    consumer = database.service.consumer(NAME, topic=(), inbox=False, retry=BUILT_IN_RETRY)
     consumer.built_in = True
     consumer.handle(_SerializedFailedCall)(call_again)
 

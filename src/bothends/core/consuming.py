@@ -18,7 +18,7 @@ message:
     (none), RETRYING ── head has a newer version ──▶ SCHEMA ── worker knows it ──▶ RETRYING
     (none), RETRYING ── an earlier version of the entity is missing ──▶ GAP ── it is handled ──▶ RETRYING
     (none), RETRYING ── head must wait, without using a retry ──▶ WAITING ── head failed ──▶ RETRYING
-    RETRYING, SCHEMA ── head dead, policy ``hold`` ──▶ HELD ── operator: retry, skip, replace ──▶ RETRYING
+    RETRYING, SCHEMA ── head dead, and holds ──▶ HELD ── operator: retry, skip, replace ──▶ RETRYING
 """
 
 import enum
@@ -26,10 +26,12 @@ import hashlib
 import json
 import re
 import traceback
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 from itertools import islice
+from types import TracebackType
 from typing import Any, Literal
 
 from bothends.core.error_paths import stored_path
@@ -51,9 +53,8 @@ HISTORY_MAX = 10
 """How many failed runs a message's history keeps in full: the first run and the most recent ones."""
 HISTORY_START = 64
 """How many characters at the start of a history include the time of its first entry."""
+_IS_BUG = "_bothends_is_bug"
 _FIRST_AT = re.compile(r'\[\{"at": "([^"]*)"')
-_MEMBERS_MAX = 1_000
-"""The most errors of an exception group, including nested groups, that are searched for the one that decides the outcome."""
 
 
 class OutcomeUnknown(Permanent):
@@ -111,19 +112,22 @@ def decide_failure(
     jitter: float = 0.0,
     hide: Callable[[str], str] = str,
     about: Mapping[str, str] | None = None,
+    is_reported: bool = False,
 ) -> FailureDecision:
     """Decides whether a message whose handler raised ``error`` is retried or becomes a dead letter.
 
     ``attempts`` is the number of failed runs before this one, and ``at`` is the time (RFC 3339). ``hide`` redacts texts. If
-    ``about`` is given, the new history entry also stores its fields and the error's ``class``.
+    ``about`` is given, the new history entry also stores its fields and the error's ``class``. ``is_reported`` says that
+    the message is a request whose caller will be told of a dead letter.
     """
     failures = attempts + 1
-    decisive = _decisive(error)
+    decisive, deciding = _find_decisive(retry, error)
     reason, certain = _classify(retry, decisive)
     dead = certain or retry.exhausted(failures)
+    is_decided = is_reported or _is_refusal(retry, decisive)
     delay_s = retry.delay_s(failures, jitter)
     if isinstance(decisive, RetryAfter):
-        delay_s = bounded_delay_s(attribute_of(decisive, "seconds", delay_s))
+        delay_s = max(bounded_delay_s(attribute_of(member, "seconds", delay_s)) for member in deciding)
     elif isinstance(decisive, HandlerStuck):
         delay_s = max(delay_s, decisive.delay_s or 0.0)
     text = describe_error(decisive, hide)
@@ -132,16 +136,18 @@ def decide_failure(
         fate="dead" if dead else "retry",
         reason=reason,
         error=text,
-        fingerprint=fingerprint(error, reason),
+        fingerprint=fingerprint(error, reason, deciding),
         attempts=failures,
         crashes=crashes,
         delay_s=0.0 if dead else delay_s,
         history=history_with(history, at=at, attempt=failures, error=text, trace=traceback_of(error, hide), about=about),
-        hold=dead and (retry.then == "hold" or isinstance(decisive, OutcomeUnknown)),
+        hold=dead and (retry.holds(is_decided=is_decided) or isinstance(decisive, OutcomeUnknown)),
     )
 
 
-def decide_crash(retry: Retry, *, attempts: int, crashes: int, history: str = "[]", at: str = "") -> FailureDecision | None:
+def decide_crash(
+    retry: Retry, *, attempts: int, crashes: int, history: str = "[]", at: str = "", is_reported: bool = False
+) -> FailureDecision | None:
     """Decides whether a message becomes a dead letter after the process has died ``crashes`` times while running only this
     message. Returns None if the message may run again."""
     if retry.crashes is None or crashes < retry.crashes:
@@ -156,28 +162,43 @@ def decide_crash(retry: Retry, *, attempts: int, crashes: int, history: str = "[
         crashes=crashes,
         delay_s=0.0,
         history=history_with(history, at=at, attempt=attempts + 1, error=text, trace=""),
-        hold=retry.then == "hold",
+        hold=retry.holds(is_decided=is_reported),
     )
 
 
 def members_of(error: BaseException) -> list[BaseException]:
-    """Returns ``error`` and, if it is an exception group such as ``asyncio.TaskGroup`` raises, the errors nested in it."""
-    errors = [error]
-    for member in errors:
-        if isinstance(member, BaseExceptionGroup):
-            errors += member.exceptions[: _MEMBERS_MAX - len(errors)]
-    return errors
+    """Returns ``error`` and, if it is an exception group such as ``asyncio.TaskGroup`` raises, the errors and groups nested in
+    it. Each is listed once, depth first, so the order of the errors does not depend on how they are nested."""
+    members: dict[int, BaseException] = {}
+    pending = [error]
+    while pending:
+        if id(member := pending.pop()) not in members:
+            members[id(member)] = member
+            pending += reversed(member.exceptions) if isinstance(member, BaseExceptionGroup) else ()
+    return list(members.values())
 
 
-def _decisive(error: BaseException) -> BaseException:
-    """Returns the error that decides between retry and dead letter: for an exception group its most specific member, and
-    otherwise ``error`` itself."""
+def _leaves_of(errors: Iterable[BaseException]) -> list[BaseException]:
+    return [member for error in errors for member in members_of(error) if not isinstance(member, BaseExceptionGroup)]
+
+
+def _find_decisive(retry: Retry, error: BaseException) -> tuple[BaseException, list[BaseException]]:
+    """Returns the error that decides between retry and dead letter and is shown to operators, and all errors of the same
+    precedence. A group stands for itself only if it contains ordinary errors of several classes, and nothing else."""
     members = members_of(error)
-    priority = (OutcomeUnknown, Permanent, Unavailable, RetryAfter, Transient)
-    return next(
-        (member for error_class in priority for member in members if isinstance(member, error_class)),
-        members[-1] if len(members) == 2 else error,
+    precedence: tuple[Callable[[BaseException], bool], ...] = (
+        lambda member: isinstance(member, OutcomeUnknown),
+        partial(_is_refusal, retry),
+        partial(is_permanent, retry),
+        lambda member: isinstance(member, Unavailable),
+        lambda member: isinstance(member, RetryAfter),
+        lambda member: isinstance(member, Transient),
     )
+    for matches in precedence:
+        if deciding := list(filter(matches, members)):
+            return deciding[0], deciding
+    leaves = _leaves_of([error])
+    return leaves[0] if len(set(map(type, leaves))) == 1 else error, leaves
 
 
 def _classify(retry: Retry, error: BaseException) -> tuple[str, bool]:
@@ -196,9 +217,36 @@ def _classify(retry: Retry, error: BaseException) -> tuple[str, bool]:
         return "swallowed_error", False
     if isinstance(error, Transient):
         return "transient", False
-    if isinstance(error, tuple(retry.permanent)) and not isinstance(error, tuple(retry.transient)):
-        return "permanent", True
-    return "handler_error", False
+    return ("permanent", True) if _is_listed_as_permanent(retry, error) else ("handler_error", False)
+
+
+def _is_listed_as_permanent(retry: Retry, error: BaseException) -> bool:
+    """Returns whether ``retry.permanent`` covers the error. It covers an exception group only by naming a class of groups,
+    since every group is an ``Exception``, whatever it contains."""
+    is_group = isinstance(error, BaseExceptionGroup)
+    listed = tuple(
+        error_class for error_class in retry.permanent if not is_group or issubclass(error_class, BaseExceptionGroup)
+    )
+    return isinstance(error, listed) and not isinstance(error, tuple(retry.transient))
+
+
+def is_permanent(retry: Retry, error: BaseException) -> bool:
+    """Returns whether a retry cannot help against this error. Does not look inside an exception group."""
+    return _classify(retry, error)[1]
+
+
+def _is_refusal(retry: Retry, error: BaseException) -> bool:
+    """Returns whether the application has refused the message on purpose: with ``Permanent``, or a class in ``permanent=``."""
+    if isinstance(error, Permanent):
+        return attribute_of(error, _IS_BUG) is not True
+    return _classify(retry, error) == ("permanent", True)
+
+
+def as_bug(error: Permanent) -> Permanent:
+    """Marks an error with which bothends ends a message because of a mistake in its handler. Nobody has decided that outcome,
+    so the dead letter holds its key by default. A subclass would change the stored fingerprints."""
+    setattr(error, _IS_BUG, True)
+    return error
 
 
 def bounded_delay_s(seconds: object) -> float:
@@ -211,15 +259,27 @@ def bounded_delay_s(seconds: object) -> float:
     return min(max(value, 0.0), DELAY_MAX_S) if value == value else 0.0
 
 
-def fingerprint(error: BaseException, reason: str) -> str:
+def fingerprint(error: BaseException, reason: str, deciding: Sequence[BaseException] = ()) -> str:
     """Returns 16 hexadecimal digits that are equal for the same kind of error at the same place. They are made of the
     reason, the error's type, and the functions that it passed through. Line numbers and texts don't count, since they
-    change with releases and messages."""
-    frames = [frame for frame, _ in islice(traceback.walk_tb(error.__traceback__), 10_000)]
+    change with releases and messages.
+
+    For an exception group, the kinds of the errors inside it count, or only of those in ``deciding``. Their number, order and
+    nesting do not. An error that was never raised itself has the place of the group.
+    """
+    leaves = _leaves_of(deciding or [error])
+    kinds = {
+        _digest([reason, class_path(leaf), *_list_functions(leaf.__traceback__ or error.__traceback__)]) for leaf in leaves
+    }
+    return kinds.pop() if len(kinds) == 1 else _digest(sorted(kinds))
+
+
+def _list_functions(trace: TracebackType | None) -> list[str]:
+    """Returns the last five functions of a traceback that are not part of bothends."""
+    frames = [frame for frame, _ in islice(traceback.walk_tb(trace), 10_000)]
     functions = [f"{frame.f_globals.get('__name__', '?')}.{frame.f_code.co_qualname}" for frame in frames]
     user_functions = [function for function in functions if not function.startswith("bothends.")]
-    distinct = list(dict.fromkeys(user_functions))[-5:]  # a recursion's depth does not matter
-    return _digest([reason, class_path(error), *distinct])
+    return list(dict.fromkeys(user_functions))[-5:]  # a recursion's depth does not matter
 
 
 def class_path(error: BaseException) -> str:

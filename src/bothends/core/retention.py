@@ -25,9 +25,9 @@ class TopicRetention(NamedTuple):
 def retry_horizon_s(retry: Retry) -> float:
     """Returns the longest time, in seconds, over which a message can be retried. A policy with unlimited attempts counts as
     seven days."""
-    if retry.attempts is None:
+    if (attempts := retry.attempts_max) is None:
         return DELAY_MAX_S
-    return min(sum(retry.delay_s(n, 0.0) for n in range(1, min(retry.attempts, _UNBOUNDED_ATTEMPTS))), DELAY_MAX_S)
+    return min(sum(retry.delay_s(n, 0.0) for n in range(1, min(attempts, _UNBOUNDED_ATTEMPTS))), DELAY_MAX_S)
 
 
 def inbox_keep_s(

@@ -13,7 +13,7 @@ from typing import Any, cast
 import msgspec
 
 from bothends.core.limits import By, Limit, limits_of
-from bothends.core.retry import Retry
+from bothends.core.retry import FEW_ATTEMPTS, Retry
 from bothends.core.signatures import check_function, signature_of
 from bothends.django.task_calls import TaskCall
 from bothends.django.task_interface import Task
@@ -51,7 +51,7 @@ class TaskOptions:
 
     atomic: bool = True
     timeout_s: float = TASK_TIMEOUT_S
-    retry: Retry = Retry()
+    retry: Retry = Retry(FEW_ATTEMPTS)
     ignore: tuple[type[Exception] | str, ...] = ()
     """Exceptions that do not count as a failure. Settings cannot import a model, so a class may be given by its path."""
     unique: bool = False
@@ -147,6 +147,7 @@ class TaskBackendOptions:
 def _merged(*layers: Mapping[str, Any]) -> TaskOptions:
     values = {option.name: layer[option.name] for layer in layers for option in fields(TaskOptions) if option.name in layer}
     values.update(ignore=tuple(values.get("ignore", ())), limit=limits_of("TASKS", values.get("limit")))
+    values["retry"] = values.get("retry", Retry()).with_defaults(FEW_ATTEMPTS)
     return TaskOptions(**values)
 
 

@@ -20,7 +20,7 @@ from bothends.base.versions import chain, check_upcasters
 from bothends.core.limits import Limit, limits_of
 from bothends.core.redaction import Redactor, Rule
 from bothends.core.retention import retry_horizon_s
-from bothends.core.retry import Retry
+from bothends.core.retry import CONSUMER_ATTEMPTS, FEW_ATTEMPTS, PUBLISH_ATTEMPTS, Retry
 from bothends.errors import ConfigError
 from bothends.inbox import Inbox
 from bothends.outbox import Outbox
@@ -61,7 +61,6 @@ if TYPE_CHECKING:
     from bothends.stores.steps import Steps
 
 __all__ = [
-    "PUBLISH_RETRY",
     "BatchHandlerDecorator",
     "Consumer",
     "Handler",
@@ -72,9 +71,6 @@ __all__ = [
     "name_of",
 ]
 
-
-PUBLISH_RETRY = Retry(attempts=10, then="hold")
-"""The outbox's default retry policy for events that the broker refuses."""
 
 _SERVICE_NAME = re.compile(r"[a-z][a-z0-9-]{0,62}")
 _log = logs.get("service")
@@ -138,6 +134,8 @@ class Consumer:
     own_topic: str | None = None
     """A topic whose messages are all meant for this consumer, so that it must ignore none."""
     replayable: bool = False
+    has_default_attempts: bool = False
+    """Whether the declared retry policy named no number of attempts."""
 
     @property
     def is_bare(self) -> bool:
@@ -306,7 +304,8 @@ class Service:
         source: The CloudEvents source of the service's events. The default is the service's name.
         relay_source: How relays find events: ``auto``, ``poll``, ``wal`` or ``message``.
         schema: The PostgreSQL schema for the bothends tables.
-        publish: The retry policy for events that the broker rejects.
+        publish: The retry policy for events that the broker rejects. By default such an event gets 10 attempts, and
+            then holds its key.
         session_factory: Creates the SQLAlchemy session for a handler call. It is called with the worker's own connection as
             ``bind=``.
         include: The modules that register handlers. Workers import these modules.
@@ -344,7 +343,7 @@ class Service:
         source: str | None = None,
         relay_source: Source | None = None,
         schema: str = "bothends",
-        publish: Retry = PUBLISH_RETRY,
+        publish: Retry = Retry(),
         session_factory: Callable[..., Session] | Callable[..., AsyncSession] | None = None,
         include: Sequence[str] = (),
         lifespan: Lifespan | None = None,
@@ -369,7 +368,7 @@ class Service:
         self.source = source if source is not None else name
         self.relay_source = relay_source
         self.schema = schema
-        self.publish = publish
+        self.publish = publish.with_defaults(PUBLISH_ATTEMPTS, "hold")
         self.outbox_keep = outbox_keep
         self.debezium = debezium
         self.session_factory = session_factory
@@ -454,7 +453,8 @@ class Service:
                 programs write to.
             owner: The team or person responsible for the consumer's dead letters. ``dead show`` and ``health`` show the owner.
             runbook: Instructions for the owner, such as the URL of a page. The runbook is shown together with the owner.
-            retry: When a failed message is retried, and what happens to its key when the message becomes a dead letter.
+            retry: When a failed message is retried, and what happens to its key when the message becomes a dead letter. By
+                default a message gets 12 attempts in about 16 minutes, and then holds its key.
             start: Where a consumer without a stored position begins: ``earliest``, ``latest``, or a time with a time zone.
             timeout_s: The time limit for one handler call in seconds, above 0 and at most 86,400.
             format: The JSON envelope of producers that do not use CloudEvents.
@@ -501,7 +501,8 @@ class Service:
             short_name=name,
             owner=owner,
             runbook=runbook,
-            retry=retry,
+            retry=retry.with_defaults(CONSUMER_ATTEMPTS, "default" if ordered and gap != "pass" else "pass"),
+            has_default_attempts=retry.attempts == "default",
             start=start,
             format=format,
             declared_topics=None if topic is None else names_of(topic),
@@ -624,7 +625,8 @@ class Service:
         The function may omit ``ctx``, or both parameters.
 
         A job is a consumer that gets one message for each scheduled time. ``name``, ``retry``, ``timeout_s``, ``owner``,
-        ``runbook`` and ``aliases`` work as in ``Service.consumer``, and ``effects`` works as in ``Consumer.handle``.
+        ``runbook`` and ``aliases`` work as in ``Service.consumer``, and ``effects`` works as in ``Consumer.handle``. By default
+        a run gets 5 attempts, and the schedule continues after a dead letter.
 
         Args:
             every: Runs the job at each multiple of this interval since 1970 UTC. The interval must be a whole number of
@@ -648,6 +650,7 @@ class Service:
                 f"job {name}: Retry(then='hold') is not supported for jobs; use Retry(attempts=None) to make later runs wait "
                 "until a failed run succeeds"
             )
+        retry = retry.with_defaults(FEW_ATTEMPTS, "pass")
         consumer = self.consumer(
             name,
             topic=(),
@@ -682,7 +685,8 @@ class Service:
         """Declares a saga, which is a process of several steps that are compensated if the process aborts.
 
         A saga is a consumer that stores one row for each instance. ``name``, ``owner``, ``runbook``, ``retry``, ``start``,
-        ``aliases``, ``inbox_keep`` and ``alert_late_s`` work as in ``Service.consumer``.
+        ``aliases``, ``inbox_keep`` and ``alert_late_s`` work as in ``Service.consumer``. By default a message gets 5 attempts,
+        and a dead letter does not hold its key.
 
         Args:
             state: The class of an instance's state: a dataclass, Struct or pydantic model whose fields all have defaults.
@@ -699,6 +703,7 @@ class Service:
         from bothends.service.sagas.saga import Saga, define
 
         check_consumer_name(name)
+        check_retry(f"saga {name}: retry", retry)
         if aliases and replies is None:
             raise ConfigError(
                 f"saga {name}: aliases= requires replies=, because replies to pending steps still arrive in the old topic; "
@@ -713,7 +718,7 @@ class Service:
             name,
             owner=owner,
             runbook=runbook,
-            retry=retry,
+            retry=retry.with_defaults(FEW_ATTEMPTS, "pass"),
             start=start,
             aliases=aliases,
             inbox_keep=inbox_keep,

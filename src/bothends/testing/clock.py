@@ -106,6 +106,14 @@ def seconds_to_next_retry(store: Store, consumers: Sequence[int], *, outages: bo
     return min(waits, default=None)
 
 
+def hasten_retries(store: Store, seconds: float) -> Steps[None]:
+    """Makes the retries of failed messages and of refused outbox events due ``seconds`` earlier, and leaves the clock alone.
+    Messages that wait for an unavailable system keep their time."""
+    for name, outage_filter in (("blocked_keys", _NO_OUTAGE), ("held", "")):
+        query = f"update {{s}}.{name} set next_at = {{earlier:next_at}} where state = 'retrying' {outage_filter}"
+        yield store.admin.sql(query, by=float(seconds))._replace(rows=False)
+
+
 def retry_now(store: Store, consumer: int) -> Steps[None]:
     """Makes all parked retries of ``consumer`` due now, without moving the clock for other consumers."""
     yield store.admin.sql(

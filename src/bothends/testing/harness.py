@@ -18,6 +18,7 @@ from bothends.errors import ConfigError
 from bothends.message import Record
 from bothends.service import Service
 from bothends.testing.callers import HarnessRequestReplyClient
+from bothends.testing.clock import hasten_retries
 from bothends.testing.consumer_driver import HarnessConsumerDriver
 from bothends.testing.databases import Snapshot, difference, memory_url
 from bothends.testing.environment import Dead, HarnessEnvironment
@@ -161,8 +162,9 @@ class Harness:
     # Processing events and advancing time
 
     def settle(self) -> Self:
-        """Publishes and handles events, and moves the clock to each retry, until no event and no retry waits.
+        """Publishes and handles events, until no event and no retry waits.
 
+        Retries run at once, in the order in which they are due. The clock moves only for rate limits and unavailable systems.
         Held keys, messages of newer versions and delayed events stay, and so do messages whose system is still unavailable
         after 30 attempts. Raises AssertionError for a flow that does not end, for a refused action of a handler, for an open
         write transaction of the test, and for a difference that ``deliver_twice`` finds. Raises RuntimeError in a coroutine
@@ -226,17 +228,11 @@ def _run_until_idle(stage: HarnessEnvironment, delivered: Delivered) -> Generato
     rounds = {False: 0, True: 0}
     while rounds[False] < ROUNDS_MAX and rounds[True] < _LIMITED_ROUNDS_MAX:
         rounds[any(intake.has_lines or intake.outages.is_active() for intake in stage.intakes)] += 1
-        moved = ["an outbox"] if stage.publish() else []
-        for intake in stage.intakes:
-            moved += yield from _deliver(intake, delivered)
-            moved += yield from _retry(intake)
-        moved = moved or [intake.consumer.name for intake in stage.intakes if intake.fire_deadlines()]
-        if moved:
+        if moved := (yield from _do_what_is_due(stage, delivered)):
             continue
-        wait_s = _next_retry_s(stage)
-        if wait_s is None:
+        if not _skip_next_wait(stage):
             return
-        stage.forward(wait_s)
+        moved = yield from _do_what_is_due(stage, delivered)
     names = ", ".join(dict.fromkeys(moved)) or ", ".join(_waiting(stage))
     problem = f"this flow does not settle in {sum(rounds.values())} rounds; still active at the end: {names}"
     if any(intake.consumer.schedule is not None and intake.consumer.name in moved for intake in stage.intakes):
@@ -245,6 +241,14 @@ def _run_until_idle(stage: HarnessEnvironment, delivered: Delivered) -> Generato
             "and settle after each step"
         )
     raise AssertionError(problem)
+
+
+def _do_what_is_due(stage: HarnessEnvironment, delivered: Delivered) -> WorkItems:
+    moved = ["an outbox"] if stage.publish() else []
+    for intake in stage.intakes:
+        moved += yield from _deliver(intake, delivered)
+        moved += yield from _retry(intake)
+    return moved or [intake.consumer.name for intake in stage.intakes if intake.fire_deadlines()]
 
 
 def _deliver(intake: HarnessConsumerDriver, delivered: Delivered) -> WorkItems:
@@ -266,10 +270,26 @@ def _retry(intake: HarnessConsumerDriver) -> WorkItems:
     return moved
 
 
-def _next_retry_s(stage: HarnessEnvironment) -> float | None:
-    waits = [intake.next_retry_s() for intake in stage.intakes]
-    waits += [database.next_retry_s([]) for database in stage.databases.values()]
-    return min((wait for wait in waits if wait is not None), default=None)
+def _skip_next_wait(stage: HarnessEnvironment) -> bool:
+    """Makes the next waiting message due. Returns False if none waits.
+
+    A retry does not move the clock, because the attempts of one failing message would fire the test's timers and deadlines.
+    Limits and circuits are defined by the time that has passed, so a wait for them does.
+    """
+    # ``wait_s`` includes the retries, and is read first, so a retry that is next is never found to be later than it.
+    wait_s = _shortest(*(intake.next_retry_s() for intake in stage.intakes))
+    retries_s = [intake.database.next_retry_s([intake.number], outages=False) for intake in stage.intakes]
+    retry_s = _shortest(*retries_s, *(database.next_retry_s([]) for database in stage.databases.values()))
+    if retry_s is not None and (wait_s is None or retry_s <= wait_s):
+        for database in stage.databases.values():
+            database.run(hasten_retries(database.store, retry_s))
+    elif wait_s is not None:
+        stage.forward(wait_s)
+    return retry_s is not None or wait_s is not None
+
+
+def _shortest(*waits_s: float | None) -> float | None:
+    return min((wait_s for wait_s in waits_s if wait_s is not None), default=None)
 
 
 def _waiting(stage: HarnessEnvironment) -> list[str]:

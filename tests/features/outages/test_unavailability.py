@@ -43,6 +43,9 @@ def not_sent_from(cause):
         (Retry(), ExceptionGroup("", [RetryAfter(1), ExceptionGroup("", [Unavailable("stripe")])]), "stripe"),
         (Retry(unavailable=[OSError]), ExceptionGroup("", [KeyError(), TimeoutError()]), "TimeoutError"),
         (Retry(), ExceptionGroup("", [Unavailable("stripe"), Permanent("")]), None),
+        (Retry(permanent=[KeyError]), ExceptionGroup("", [Unavailable("stripe"), ExceptionGroup("", [KeyError()])]), None),
+        (Retry(unavailable=[OSError], permanent=[Exception]), ExceptionGroup("", [OSError(), TimeoutError()]), "OSError"),
+        (Retry(unavailable=[OSError], permanent=[Exception]), not_sent_from(OSError()), "OSError"),
         (Retry(), Unavailable("\0" + "x" * 500), "\\x00" + "x" * 96),
     ],
 )

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from bothends.base.config.settings import Source
 from bothends.base.registry import ConfluentRegistryClient
 from bothends.brokers.second_broker import SecondBroker
-from bothends.core.retry import Retry
+from bothends.core.retry import PUBLISH_ATTEMPTS, Retry
 from bothends.engine.relay.records import SOURCE, Row, is_resent
 from bothends.stores.contract import RelayLeaseSteps
 from bothends.stores.meta import PUBLISH
@@ -21,7 +21,7 @@ class RelaySettings:
     """The settings of one relay. Times are in seconds. ``renew_s`` must be well below ``lease_s``, which should be the same for
     all relays of a database. With ``adopt`` the relay publishes to this broker although the database records another one."""
 
-    publish: Retry = field(default_factory=lambda: Retry(attempts=10, then="hold"))
+    publish: Retry = field(default_factory=lambda: Retry(PUBLISH_ATTEMPTS, then="hold"))
     """Policy for events that the broker refuses, if their service has stored none of its own."""
     policies: Mapping[str, Retry] = field(default_factory=dict)
     """The policies of this application's services, by the source of their events."""
@@ -72,7 +72,7 @@ class PublishRetryPolicies:
         """Returns the retry policy for this row. A resent copy always gets a limited number of attempts and then lets its key
         pass, because it must not hold up the key's new events."""
         policy = self._find_policy_of_source(row[SOURCE])
-        return replace(policy, attempts=policy.attempts or 10, then="pass") if is_resent(row) else policy
+        return replace(policy, attempts=policy.attempts or PUBLISH_ATTEMPTS, then="pass") if is_resent(row) else policy
 
     def _find_policy_of_source(self, source: str) -> Retry:
         """Returns the retry policy for the events of ``source``. Another application's policy is read from the database each

@@ -13,13 +13,14 @@ import inspect
 import threading
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import replace
 from datetime import datetime
 from functools import partial
 from typing import Any
 
 from bothends.brokers.contract import StartAt, Subscription
 from bothends.core.consuming import DeliveryOutcome
-from bothends.core.retry import Retry
+from bothends.core.retry import FEW_ATTEMPTS, Retry
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
 from bothends.engine.handling.running.runner import SyncHandlerRunner
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
@@ -196,6 +197,8 @@ class SimulatedConsumer:
             outages=OutageGate(patience_max_s=_OUTAGE_PATIENCE_S, sets_aside=False),
             obeys_limits=False,
         )
+        if consumer.has_default_attempts:  # further attempts would only repeat the same steps, each with its own faults
+            self.plan = replace(self.plan, simulated_retry=replace(consumer.retry, attempts=FEW_ATTEMPTS))
         self.ask(store.inbox.wake_schema(self.plan.number))
         self.plan.suspects.load(self.ask(self.plan.open_runs()))
         self.runner: SyncHandlerRunner | AsyncHandlerRunner = (AsyncHandlerRunner if consumer.is_async else SyncHandlerRunner)(

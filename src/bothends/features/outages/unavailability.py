@@ -14,7 +14,15 @@ from typing import NamedTuple
 import msgspec
 
 from bothends.core.backoff import Backoff
-from bothends.core.consuming import FailureDecision, HandlerTimeout, SwallowedError, bounded_delay_s, fingerprint, members_of
+from bothends.core.consuming import (
+    FailureDecision,
+    HandlerTimeout,
+    SwallowedError,
+    bounded_delay_s,
+    fingerprint,
+    is_permanent,
+    members_of,
+)
 from bothends.core.error_texts import attribute_of, plain, text_of
 from bothends.core.retry import Retry
 from bothends.errors import HandlerEndedTransaction, NotSent, Permanent, Transient, Unavailable, Undecodable
@@ -60,6 +68,11 @@ def find_unavailability(
     group, an outage takes precedence over all errors except permanent ones. ``at`` is the time of the failure (RFC 3339)."""
     members = members_of(error)
     if any(isinstance(member, Permanent | Undecodable) for member in members):
+        return None
+    # ``NotSent`` is judged by the error that it wraps, and a class that both lists cover by the more specific entry.
+    if any(
+        is_permanent(retry, member) and not (isinstance(member, NotSent) or _is_listed(retry, member)) for member in members
+    ):
         return None
     wrapped = [_find_wrapped(member) for member in members if isinstance(member, NotSent)]
     errors = [candidate for candidate in (*wrapped, *members) if candidate is not None]

@@ -11,6 +11,7 @@ from bothends.base.codecs.foreign import ForeignJson
 from bothends.base.codecs.requests import REQUEST_ID, REQUEST_SOURCE, EncodedReply, is_reply_topic
 from bothends.base.codecs.stored_values import with_mark
 from bothends.base.events import event
+from bothends.core.retry import BUILT_IN_RETRY
 from bothends.errors import ConfigError
 from bothends.message import Message, Record
 from bothends.stores import open_store
@@ -63,6 +64,7 @@ def declare_replies(consumer: Callable[..., Any], topic: str, source: str, schem
         ):
             _log.warning("reply_unexpected", request=id, effect="this service knows no such request; the reply is dropped")
 
-    replies = consumer("replies", topic=topic, format=_SingleTypeReplyFormat(id=ForeignJson.POSITION, type=_TYPE), inbox=False)
+    any_reply = _SingleTypeReplyFormat(id=ForeignJson.POSITION, type=_TYPE)
+    replies = consumer("replies", topic=topic, format=any_reply, inbox=False, retry=BUILT_IN_RETRY)
     replies.built_in = True
     replies.handle(_RawReplyBody)(store_reply)

@@ -29,26 +29,41 @@ def is_over(asked: Mapping[str, bytes], now: str, header: str = requests.DEADLIN
         return False
 
 
+def _find_obstacle(address: str, allowed: Sequence[str]) -> str | None:
+    """Returns what must be done before replies can be sent to ``address``, or None if they can."""
+    if not any(fnmatchcase(address, pattern) for pattern in allowed):
+        return "if this caller may receive replies, add its address to the consumer's reply_to="
+    if _reply_queue_of(address) is None and not requests.is_reply_topic(address):
+        return "the caller must name a topic or queue that ends with '.replies'"
+    return None
+
+
+def _reply_queue_of(address: str) -> str | None:
+    queue = queue_of(address)
+    return queue if queue and len(queue.encode()) <= _AMQP_NAME_MAX and requests.is_reply_queue(queue) else None
+
+
+def can_reply(asked: Mapping[str, bytes], allowed: Sequence[str]) -> bool:
+    """Returns whether a command with the headers ``asked`` names an address to which its reply can be sent."""
+    address = asked.get(requests.REPLY_TO)
+    return address is not None and _find_obstacle(address.decode(errors="replace"), allowed) is None
+
+
 def reply_row(
     id: str, asked: Mapping[str, bytes], reply: EncodedReply, *, source: str, allowed: Sequence[str], now: str
 ) -> OutboxRow | None:
     """Returns the outbox row for the reply to the request ``id``, whose headers are ``asked``. Logs a warning and returns None
     if the reply address does not match the patterns in ``allowed``, or is not a reply topic or queue."""
     topic = asked[requests.REPLY_TO].decode(errors="replace")
-    if not any(fnmatchcase(topic, pattern) for pattern in allowed):
-        advice = "if this caller may receive replies, add its address to the consumer's reply_to="
+    if (advice := _find_obstacle(topic, allowed)) is not None:
         _log.warning("reply_undeliverable", request=id, to=topic[:_AMQP_NAME_MAX], do=advice)
         return None
     request_id = asked.get(requests.REQUEST_ID) or asked.get("ce_id") or id.encode()
     headers = [(requests.REQUEST_ID, request_id), (requests.REQUEST_SOURCE, asked.get("ce_source", b""))]
     headers += [(name, asked[name]) for name in ("ce_correlationid", "ce_traceparent") if name in asked]
-    if (queue := queue_of(topic)) and len(queue.encode()) <= _AMQP_NAME_MAX and requests.is_reply_queue(queue):
+    if (queue := _reply_queue_of(topic)) is not None:
         topic = requests.TO_QUEUES
         headers.append((requests.REPLY_QUEUE, queue.encode()))
-    elif not requests.is_reply_topic(topic):
-        advice = "the caller must name a topic or queue that ends with '.replies'"
-        _log.warning("reply_undeliverable", request=id, to=topic[:_AMQP_NAME_MAX], do=advice)
-        return None
     body, mark = split_mark(reply.body)
     return OutboxRow(
         id=uuid7(),

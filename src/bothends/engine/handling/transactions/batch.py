@@ -292,7 +292,9 @@ class FetchedBatchProcessor(MessageProcessorBase):
         elif delivery.decoded is DecodeStatus.NEWER:
             self._park_for_newer_worker(delivery, waiting, writes)
         elif delivery.decoded is DecodeStatus.BROKEN:
-            self._record_failure(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), waiting, writes)
+            self._record_failure(
+                delivery, problem_failure(delivery, hold=self.config.holds_undecoded(delivery)), waiting, writes
+            )
         else:
             assert delivery.failure is not None
             self._record_failure(delivery, delivery.failure, waiting, writes)

@@ -153,6 +153,7 @@ class FailingMessageIsolator:
             crashes=delivery.crashes,
             history=delivery.history,
             at=self._config.now(),
+            is_reported=self._config.reports_failure(delivery),
         )
         if failure is not None:
             delivery.charge(failure)
@@ -195,6 +196,7 @@ class FailingMessageIsolator:
             jitter=self._config.random(),
             hide=delivery.hide,
             about=delivery.about_run,
+            is_reported=self._config.reports_failure(delivery),
         )
         failure = judged(error) if outage is None else outage.applied_to(judged(error), error)
         # An open ``ctx.once`` call decides the reason of a dead letter. During an outage, a call that is held is reported at

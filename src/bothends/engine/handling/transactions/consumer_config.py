@@ -23,6 +23,7 @@ from bothends.engine.handling.transactions.pause_reader import OperatorPauseRead
 from bothends.engine.handling.transactions.repeats import EffectsRepeatBackoff
 from bothends.engine.handling.transactions.unstored_results import UnstoredResults
 from bothends.engine.handling.transactions.verdict import StalledConnectionSide
+from bothends.service.requests.reply_rows import can_reply
 from bothends.stores import Store
 from bothends.stores.coverage import LostOffsetReplayRange
 
@@ -38,7 +39,7 @@ if TYPE_CHECKING:
     from bothends.stores.rows import ExternalCallPrimaryKey
     from bothends.stores.steps import Steps
 
-_NO_RETRY = Retry(attempts=1)
+_NO_RETRY = Retry(attempts=1, then="pass")
 
 
 class UnchargedFailures:
@@ -133,6 +134,8 @@ class ConsumerRuntime:
     """Called after the commit of a transaction that has added events. It must neither wait nor raise."""
     prepare_thread: Callable[[], None] = lambda: None
     """Called on the thread that creates a runner."""
+    simulated_retry: Retry | None = None
+    """The policy that the explorer uses in place of the consumer's."""
 
     def __post_init__(self) -> None:
         others = (gate for gate in self.gates if not isinstance(gate, FailureGate))
@@ -163,10 +166,20 @@ class ConsumerRuntime:
     @property
     def retry(self) -> Retry:
         """The consumer's retry policy, or a single attempt if runs must not repeat."""
-        return self.consumer.retry if self.policy.may_repeat_runs else _NO_RETRY
+        return (self.simulated_retry or self.consumer.retry) if self.policy.may_repeat_runs else _NO_RETRY
 
     def retry_of(self, handler: Handler | None) -> Retry:
         return self.retry if handler is None or handler.retry is None else handler.retry
+
+    def reports_failure(self, delivery: Delivery) -> bool:
+        """Returns whether the message is a request whose caller, a saga or ``ask``, is told if it becomes a dead letter."""
+        return delivery.is_command and can_reply(dict(delivery.record.headers), self.consumer.reply_to)
+
+    def holds_undecoded(self, delivery: Delivery) -> bool:
+        """Returns whether the dead letter of a message that cannot be decoded holds its key. A message without a handler never
+        does, since a consumer does not depend on a type that it ignores."""
+        lacks_handler = delivery.problem is not None and delivery.problem.reason == "no_handler"
+        return not lacks_handler and self.retry.holds(is_decided=self.reports_failure(delivery))
 
     def timeout_of(self, handler: Handler | None) -> float:
         """Returns the timeout in seconds for one run of this handler."""

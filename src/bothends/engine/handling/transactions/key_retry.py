@@ -22,11 +22,7 @@ from bothends.engine.handling.transactions.delivery import (
     problem_failure,
     read_stored,
 )
-from bothends.engine.handling.transactions.newer_workers import (
-    has_waited_for_handler,
-    mark_handled_elsewhere,
-    wait_for_newer_worker,
-)
+from bothends.engine.handling.transactions.newer_workers import mark_handled_elsewhere, wait_for_newer_worker
 from bothends.engine.handling.transactions.pending_writes import PendingOutcomeWrites
 from bothends.engine.handling.transactions.sequences import find_out_of_sequence
 from bothends.engine.handling.transactions.start_marker import StartMarker
@@ -304,9 +300,7 @@ class ParkedKeyRetrier(MessageProcessorBase):
         elif delivery.decoded is DecodeStatus.NEWER and delivery.failure is None:
             self._postpone_for_newer_worker(delivery, writes)
         elif delivery.decoded is DecodeStatus.BROKEN:
-            # After a rollback, the workers would have ignored a message that was parked for the newer release.
-            hold = self.config.retry.then == "hold" and not has_waited_for_handler(delivery)
-            self._record_failure(delivery, problem_failure(delivery, hold=hold), writes)
+            self._record_failure(delivery, problem_failure(delivery, hold=self.config.holds_undecoded(delivery)), writes)
         else:
             assert delivery.failure is not None
             self._record_failure(delivery, delivery.failure, writes)
@@ -329,7 +323,7 @@ class ParkedKeyRetrier(MessageProcessorBase):
     def _postpone_for_newer_worker(self, delivery: Delivery, writes: _KeyRetryWrites) -> None:
         reason, error, wait_s = wait_for_newer_worker(self.config, delivery)
         if wait_s <= 0:
-            self._record_failure(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), writes)
+            self._record_failure(delivery, problem_failure(delivery, hold=self.config.holds_undecoded(delivery)), writes)
             return
         writes.postponed = delivery.to_stored(reason=reason, error=error, fingerprint="")
         writes.state = KeyBlockReason.SCHEMA
