@@ -9,7 +9,7 @@ from bothends.admin.dead_letters import letters
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.engine.repairs.dead_letters import DeadLetterFilter
-from bothends.engine.repairs.redrive import RedriveOrderingResult, sort
+from bothends.engine.repairs.redrive import find_overtaken
 from bothends.errors import Blame, PositionLost, PublishError
 from bothends.message import RecordPosition
 from tests.admin.shelf import Shelf
@@ -43,8 +43,9 @@ def publish(broker: Broker, *records: tuple[bytes, str | None]) -> None:
 
 def judged(shelf: Shelf, broker: Broker | None, **more: int) -> tuple[list[str], list[str], int]:
     found = shelf.run(letters(shelf.admin, DeadLetterFilter()))
-    parts: RedriveOrderingResult = sort(shelf.connection, shelf.admin, lambda _: broker, found, **more)
-    return [x.message_id for x in parts.ready], [x.message_id for x in parts.overtaken], parts.unsure
+    overtaken = shelf.run(find_overtaken(shelf.admin, lambda _: broker, found, **more))
+    ready = [x.message_id for x in found if x.id not in overtaken]
+    return ready, [x.message_id for x in found if x.id in overtaken], len(overtaken.unsure)
 
 
 def test_only_what_was_processed_later_overtakes(shelf: Shelf, broker: Broker) -> None:
@@ -69,6 +70,33 @@ def test_a_held_key_is_ready_without_a_look(shelf: Shelf) -> None:
     shelf.block(b"k1", "held")
     shelf.letter("b1", None)  # without a key there is no order to lose
     assert judged(shelf, None) == (["a1", "b1"], [], 0)
+
+
+def test_a_key_that_a_later_dead_letter_holds_may_have_passed_an_earlier_one(shelf: Shelf, broker: Broker) -> None:
+    publish(broker, (b"k1", "a1"), (b"k1", "a2"), (b"k1", "a3"))
+    shelf.letter("a1", b"k1", offset=0, reason="permanent")
+    shelf.inbox("a2", "p")
+    shelf.letter("a3", b"k1", offset=2)
+    shelf.block(b"k1", "held")
+    broker.set_position("inventory.stock", RecordPosition(TOPIC, 0, 3))
+    assert judged(shelf, broker) == (["a3"], ["a1"], 0)
+
+
+def test_what_was_processed_beyond_the_stored_position_overtakes(shelf: Shelf, broker: Broker) -> None:
+    publish(broker, (b"k1", "a1"), (b"slow", "b1"), (b"k1", "a2"))
+    shelf.letter("a1", b"k1", offset=0)
+    shelf.inbox("a2", "p")
+    broker.set_position("inventory.stock", RecordPosition(TOPIC, 0, 1))
+    assert judged(shelf, broker) == ([], ["a1"], 0)
+
+
+def test_an_old_dead_letter_whose_records_have_expired_casts_no_doubt_on_newer_ones(shelf: Shelf, broker: Broker) -> None:
+    publish(broker, (b"k1", "a1"), (b"x", "x1"), (b"k2", "b1"), (b"x", "x2"))
+    shelf.letter("a1", b"k1", offset=0)
+    shelf.letter("b1", b"k2", offset=2)
+    broker.set_position("inventory.stock", RecordPosition(TOPIC, 0, 4))
+    broker.trim(TOPIC, partition=0, before=2)
+    assert judged(shelf, broker) == (["b1"], ["a1"], 1)
 
 
 def test_a_dead_letter_counts_as_overtaken_without_a_broker_or_beyond_the_bound(shelf: Shelf, broker: Broker) -> None:

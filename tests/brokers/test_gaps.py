@@ -19,7 +19,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition, StartAt
 from bothends.engine.repairs.audit import AuditActor, consumer_row
 from bothends.engine.repairs.dead_letters import DeadLetterFilter
-from bothends.engine.repairs.redrive import sort
+from bothends.engine.repairs.redrive import find_overtaken
 from bothends.engine.repairs.topic_records import newest
 from bothends.errors import ConfigError
 from bothends.features.lost_events.consumer_progress import LogConsumerProgress
@@ -124,8 +124,8 @@ def test_a_redrive_sees_what_was_handled_behind_a_leap(leapt: tuple[Shelf, Any])
     shelf, broker = leapt
     shelf.letter("m2", b"k1", offset=2, inbox=None)
     stand_at(broker, 9)
-    found = sort(shelf.connection, shelf.admin, lambda _: broker, shelf.run(letters(shelf.admin, DeadLetterFilter())))
-    assert found.unsure == 0
+    found = shelf.run(find_overtaken(shelf.admin, lambda _: broker, shelf.run(letters(shelf.admin, DeadLetterFilter()))))
+    assert not found.unsure
 
 
 def test_markers_and_aborted_records_of_kafka_count_for_nothing(kafka: Any, kafka_url: str, topic_prefix: str) -> None:

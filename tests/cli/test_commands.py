@@ -439,7 +439,7 @@ def test_the_outbox_has_its_own(bothends: Cli, shelf: Shelf) -> None:
     shelf.held(5, "dead")
     assert bothends.json("dead", "list", "--outbox")[0]["seq"] == 5
     assert bothends.json("keys", "list", "--outbox")[0]["key"] == "k1"
-    assert bothends.json("dead", "redrive", "--outbox", *CHANGE) == {"total": 1, "more": False, "requested": 1}
+    assert bothends.json("dead", "redrive", "--outbox", *CHANGE) == {"total": 1, "more": False, "left_out": 0, "requested": 1}
     assert "was already requested" in bothends("keys", "retry", "k1", "--outbox", *CHANGE)
     assert bothends.json("dead", "discard", "5", "--outbox", *CHANGE)["discarded"] == 1
     assert "k1" in bothends("keys", "list", "--outbox")

@@ -78,6 +78,7 @@ def test_causes_name_what_to_type_next(capsys: pytest.CaptureFixture[str], monke
                 "count": 12,
                 "example": 7,
                 "hold": None,
+                "old_copy": False,
                 "fingerprint": "74d2157193c8397b",
                 "oldest": "2026-12-17T08:33:29.074Z",
                 "newest": "2026-12-17T09:33:29.074Z",

@@ -170,4 +170,9 @@ def test_a_number_that_is_not_dead_in_the_outbox_is_refused(bothends: Cli, shelf
     assert shelf.audits() == []
     bothends("dead", "redrive", "5", "--outbox", "--wait", *CHANGE, status=2)
     assert "apply only to dead letters" in bothends.err
-    assert bothends.json("dead", "redrive", "5", "5", "--outbox", *CHANGE) == {"total": 1, "more": False, "requested": 1}
+    assert bothends.json("dead", "redrive", "5", "5", "--outbox", *CHANGE) == {
+        "total": 1,
+        "more": False,
+        "left_out": 0,
+        "requested": 1,
+    }

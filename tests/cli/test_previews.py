@@ -130,7 +130,8 @@ def test_the_manual_has_the_largest_redrive_of_the_code():
 def test_a_handlers_own_reason_is_not_taken_for_a_resend(bothends, shelf, reason):
     shelf.letter(reason=reason)
     shelf.block()
-    assert bothends(*REDRIVE, "--dry-run") == "1 dead letter of inventory.stock: 1 ready\n"
+    preview = bothends.json(*REDRIVE, "--dry-run")
+    assert (preview["late"], preview["overtaken"]) == (0, 0)
     assert "the code is fixed" in bothends("dead", "show", "1")
     shelf.sql("update {s}.dead_letters set attempts = 0")
     assert bothends.json(*REDRIVE, "--dry-run")[reason] == 1

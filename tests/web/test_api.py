@@ -128,6 +128,27 @@ def test_a_job_takes_what_was_seen_and_outlives_the_dashboard(shop: Shop) -> Non
     assert [shelf.letter_state(number) for number in (1, 2, late)] == ["redriven", "discarded", "open"]
 
 
+def test_a_job_leaves_out_what_could_do_harm_unless_it_is_included(new_shop: Shop) -> None:
+    client, shelf = new_shop.client(), new_shop.shelf
+    ready, late = shelf.letter("m1", b"k1"), shelf.letter("m2", b"k2", reason="late")
+    doubtful = shelf.letter("m3", None, reason="maybe_handled")
+    shelf.sql("update {s}.dead_letters set attempts = 0")
+    plan = client.get("/api/redrive", params=CAUSE).json()
+    assert (plan["ready"], plan["overtaken"], plan["maybe_handled"]) == ([ready], 1, [doubtful])
+
+    def redrive(**more: Any) -> tuple[int, list[str]]:
+        done = client.post("/api/jobs", json={**CAUSE, "seen": plan["seen"], "count": plan["count"], **more}).json()
+        redrive_jobs.advance(shelf.connection, shelf.admin, done["job"])
+        return done.get("left_out"), [shelf.letter_state(number) for number in (ready, late, doubtful)]
+
+    assert redrive() == (2, ["redriven", "open", "open"])
+    assert "2 dead letters were left out" in client.get("/jobs/inventory/1").text
+    plan = client.get("/api/redrive", params=CAUSE).json()
+    assert redrive() == (2, ["redriven", "open", "open"]), "nothing is left to take, which must not mean everything"
+    assert redrive(include_overtaken=True) == (1, ["redriven", "redriven", "open"])
+    assert redrive(ids=[doubtful]) == (0, ["redriven"] * 3)
+
+
 async def test_a_real_worker_is_listed_and_handles_the_edited_message(new_shop: Shop) -> None:
     shop, client = new_shop, new_shop.client()
 

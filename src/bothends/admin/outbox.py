@@ -34,9 +34,10 @@ def dead(
     older_than_s: float | None = None,
     name: str | None = None,
     discarded: bool = True,
+    overtaken: bool | None = None,
 ) -> Steps[list[dict[str, Any]]]:
     """Returns events that the relay has given up, in order. ``older_than_s`` counts from their first refusal. ``discarded``
-    includes those that a relay has yet to discard.
+    includes those that a relay has yet to discard. ``overtaken`` selects by whether an event's key was allowed to continue.
 
     If ``seqs`` is given (at most 10,000), returns only those events, and raises OperatorTargetNotFound if one of them is not a
     dead event.
@@ -48,7 +49,14 @@ def dead(
                 f"no event {missing[0]} is dead in the outbox; `bothends dead list --outbox` lists the dead events"
             )
     events = yield from held_rows.dead(
-        admin, seqs=seqs, limit=limit, reason=reason, older_than_s=older_than_s, name=name, discarded=discarded
+        admin,
+        seqs=seqs,
+        limit=limit,
+        reason=reason,
+        older_than_s=older_than_s,
+        name=name,
+        discarded=discarded,
+        overtaken=overtaken,
     )
     return [_as_json(event) for event in events]
 

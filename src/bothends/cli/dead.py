@@ -11,7 +11,7 @@ from typing import Annotated, Any
 
 import typer
 
-from bothends.admin import causes, open_calls, outbox
+from bothends.admin import causes, open_calls, outbox, redrive_preview
 from bothends.admin.console import AdminDatabase, AdminSession, actor, console
 from bothends.admin.dead_letters import LIST_MAX, letters, record_of, show
 from bothends.admin.diffs import diff
@@ -39,9 +39,9 @@ from bothends.engine.repairs import redrive_jobs
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.dead_letters import DeadLetterFilter, discard, edit
 from bothends.engine.repairs.errors import OperatorTargetNotFound
-from bothends.engine.repairs.redrive import Outcome, decision, redrive, sort
+from bothends.engine.repairs.redrive import Outcome, decision, redrive
 from bothends.errors import ConfigError
-from bothends.stores.steps import Steps
+from bothends.stores.steps import Steps, run
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -136,7 +136,7 @@ def list_(
 
 
 def _dead_events(
-    database: AdminDatabase, wanted: DeadLetterFilter, limit: int, *, discarded: bool = True
+    database: AdminDatabase, wanted: DeadLetterFilter, limit: int, *, discarded: bool = True, overtaken: bool | None = None
 ) -> list[dict[str, Any]]:
     if wanted.fingerprint is not None:
         raise CliUsageError(
@@ -151,6 +151,7 @@ def _dead_events(
             older_than_s=wanted.older_than_s,
             name=wanted.name,
             discarded=discarded,
+            overtaken=overtaken,
         )
     )
 
@@ -206,10 +207,11 @@ def redrive_(
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Show how many dead letters are ready, overtaken or refused, and change nothing.")
     ] = False,
-    skip_overtaken: Annotated[
+    include_overtaken: Annotated[
         bool,
         typer.Option(
-            "--skip-overtaken", help="Skip a dead letter if newer events with the same key have already been handled."
+            "--include-overtaken",
+            help="Also redrive dead letters whose key has, or may have, continued with newer events. They run out of order.",
         ),
     ] = False,
     rate: Annotated[
@@ -244,12 +246,16 @@ def redrive_(
     """Run dead letters through their handlers again.
 
     Each redriven message runs before any waiting messages with the same key.
+
+    If you select dead letters with a filter, the command leaves out those that could do harm, and says how many: dead letters
+    that newer events with the same key have overtaken, and those that may have been handled already. Dead letters that you
+    select by ID are never left out.
     """
     if wait and detach:
         raise CliUsageError("--wait and --detach cannot be combined; use only one of them")
-    if outbox_ and (consumer or wait or rate or effect or skip_overtaken or stop_after_failures):
+    if outbox_ and (consumer or wait or rate or effect or stop_after_failures):
         raise CliUsageError(
-            "--consumer, --wait, --rate, --effect, --skip-overtaken and --stop-after-failures apply only to dead letters; "
+            "--consumer, --wait, --rate, --effect and --stop-after-failures apply only to dead letters; "
             "omit them when you use --outbox"
         )
     wanted = DeadLetterFilter(
@@ -268,7 +274,10 @@ def redrive_(
     with console(app_) as app_console:
         if outbox_:
             database, _ = app_console.place(None, service, "--outbox")
-            _redrive_outbox(database, wanted, limit, actor(by, reason), yes=yes, json=json, dry_run=dry_run)
+            who = actor(by, reason)
+            _redrive_outbox(
+                database, wanted, limit, who, include_overtaken=include_overtaken, yes=yes, json=json, dry_run=dry_run
+            )
             return
         if ids:
             database, _ = app_console.letters(ids, consumer, service)
@@ -283,6 +292,7 @@ def redrive_(
             redrive_jobs.start,
             database.store.admin,
             actor=who,
+            include_overtaken=include_overtaken,
             rate=rate,
             stop_after_failures=stop_after_failures,
             decisions=decisions,
@@ -295,7 +305,7 @@ def redrive_(
             decisions,
             who,
             limit=limit,
-            skip_overtaken=skip_overtaken,
+            include_overtaken=include_overtaken,
             dry_run=dry_run,
             detach=detach,
             wait_s=wait_timeout if wait else None,
@@ -457,7 +467,7 @@ def edit_(
         chosen = (
             database.ask_list(letters(admin, DeadLetterFilter(ids=[id_], states=("open", "discarded")))) if then_redrive else []
         )
-        overtaken = bool(sort(database.connection, admin, app_console.broker_of, chosen).overtaken)
+        overtaken = id_ in run(redrive_preview.overtaken(app_console, admin, chosen), database.connection)
         if overtaken and not json:
             say("overtaken: newer events with the same key may have been handled, so this message will run out of order")
         if changed or then_redrive:
@@ -532,24 +542,38 @@ def discard_(
 
 
 def _redrive_outbox(
-    database: AdminDatabase, wanted: DeadLetterFilter, limit: int, who: AuditActor, *, yes: bool, json: bool, dry_run: bool
+    database: AdminDatabase,
+    wanted: DeadLetterFilter,
+    limit: int,
+    who: AuditActor,
+    *,
+    include_overtaken: bool,
+    yes: bool,
+    json: bool,
+    dry_run: bool,
 ) -> None:
     """Asks the relays to publish dead outbox events again: those that ``wanted`` selects, or all. A discarded event is included
-    only if it is selected by its number."""
-    sequence_numbers = [row["seq"] for row in _dead_events(database, wanted, limit + 1, discarded=bool(wanted.ids))]
+    only if it is selected by its number, and one that no longer holds its key also with ``include_overtaken``."""
+    select = partial(_dead_events, database, wanted, discarded=bool(wanted.ids))
+    takes_all = include_overtaken or bool(wanted.ids)
+    sequence_numbers = [row["seq"] for row in select(limit + 1, overtaken=None if takes_all else False)]
+    left_out = 0 if takes_all else len(select(LIST_MAX, overtaken=True))
     chosen = sequence_numbers[:limit]
     more = len(sequence_numbers) > limit
-    counts = {"total": len(chosen), "more": more}
-    if dry_run:
-        if json:
-            as_json({**counts, "dry_run": True})
-        else:
-            say(amount(len(chosen), "dead event") + (MORE_MATCH if more else ""))
-        return
-    if chosen:
-        ask(f"Publish {amount(len(chosen), 'dead event')} again?", yes)
-    asked = sum(database.transact(partial(outbox.request, database.store.admin, seq, "retry", who)) for seq in chosen)
+    result: dict[str, object] = {"dry_run": True}
+    line = amount(len(chosen), "dead event")
+    if not dry_run:
+        if chosen:
+            ask(f"Publish {line} again?", yes)
+        asked = sum(database.transact(partial(outbox.request, database.store.admin, seq, "retry", who)) for seq in chosen)
+        result = {"requested": asked}
+        line = f"a relay will publish {amount(asked, 'dead event')} again"
     if json:
-        as_json({**counts, "requested": asked})
-    else:
-        say(f"a relay will publish {amount(asked, 'dead event')} again" + (MORE_MATCH if more else ""))
+        as_json({"total": len(chosen), "more": more, "left_out": left_out, **result})
+        return
+    say(line + (MORE_MATCH if more else ""))
+    if left_out:
+        say(
+            f"left out: {amount(left_out, 'dead event')}, since newer events with the same key may have been published. To "
+            "publish one out of order, pass its number; to publish all, add --include-overtaken"
+        )

@@ -1,8 +1,8 @@
 """Carries out ``dead redrive`` for dead letters: previews the redrive, starts its job, follows it and prints how it ended."""
 
 import time
-from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -10,15 +10,14 @@ import typer
 
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.dead_letters import letters, seen_now
-from bothends.admin.redrive_preview import RedrivePreview, preview
+from bothends.admin.redrive_preview import RedrivePlan, RedriveVerdict, plan
 from bothends.cli.output import as_json, ask, complain, copyable, note, progress, say
-from bothends.core.display import describe_dead_letters
+from bothends.core.display import amount, describe_dead_letters
 from bothends.engine.repairs import redrive_jobs
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.dead_letters import DeadLetterFilter
 from bothends.engine.repairs.redrive import UnknownEffectDecision
-from bothends.stores.operations.dead_letter_rows import DeadLetter
-from bothends.stores.steps import Steps, run
+from bothends.stores.steps import Steps
 
 _ENDS = ("redriven", "done", "waiting", "failed_again", "left")
 _PATIENCE_S = 5.0
@@ -26,22 +25,28 @@ _PATIENCE_S = 5.0
 MORE_MATCH = ". More than --limit match: run the command again for the rest"
 _SHOWN = 5
 """Largest number of dead letters whose errors are shown after a redrive."""
-_RESENT = {
-    "late": "arrived late through a resend, and would run out of order (--skip-overtaken skips them)",
-    "maybe_handled": "may have been handled before a resend, and would take effect twice",
+_IDS_SHOWN = 10
+_NOT_READY: dict[RedriveVerdict, str] = {
+    "overtaken": "overtaken (newer events with the same key have been handled)",
+    "unsure": "possibly overtaken (the broker keeps no log or did not respond, or the newer events have expired or are too "
+    "many to check)",
+    "maybe_handled": "possibly handled already (the message would take effect twice)",
+    "refused": "cannot be redriven",
+    "needless": "already handled or waiting",
+    "expired": "expired (requests past their deadline are closed without being run)",
 }
 
 
 def redrive_letters(
     console: AdminSession,
     database: AdminDatabase,
-    start: Callable[[DeadLetterFilter], Steps[int]],
+    start: Callable[..., Steps[int]],
     wanted: DeadLetterFilter,
     decisions: Mapping[str, UnknownEffectDecision],
     who: AuditActor,
     *,
     limit: int,
-    skip_overtaken: bool,
+    include_overtaken: bool,
     dry_run: bool,
     detach: bool,
     wait_s: float | None,
@@ -49,39 +54,33 @@ def redrive_letters(
     json: bool,
     app: str | None,
 ) -> None:
-    """Starts a redrive job for the dead letters that ``wanted`` selects, and follows its progress.
+    """Starts a redrive job for the dead letters that ``plan`` takes, and follows its progress.
 
     Exits with status 1 if a dead letter is or will be refused, if the job stopped because too many failed again, or if the
     command waited and not all were handled in time.
     """
     admin = database.store.admin
-    chosen = database.ask_list(letters(admin, wanted, limit=limit))
-    more = len(chosen) == limit and bool(database.ask(letters(admin, wanted, limit=1, after=chosen[-1].cursor)))
-    seen = database.ask(seen_now(admin))
-    parts = run(preview(console, admin, chosen, decisions), database.connection)
-    line, counts = _describe_preview(chosen, parts, more=more)
+    wanted = replace(wanted, seen=database.ask(seen_now(admin)))
+    planning = partial(plan, console, database, wanted, decisions, limit=limit, include_overtaken=include_overtaken)
+    planned = planning()
     if dry_run:
-        if json:
-            as_json({**counts, "dry_run": True})
-        else:
-            say(line)
-            for text in list(parts.refused.values())[:_SHOWN]:
-                note(text)
+        _print_preview(planned, json=json, app=app)
         return
-    left_out = set(parts.overtaken if skip_overtaken else ())
-    todo = [letter.id for letter in chosen if letter.id not in left_out]
     job: dict[str, Any] = dict.fromkeys((*_ENDS, "skipped", "refused"), 0) | {"id": None, "state": "finished", "refusals": []}
-    if todo:
-        ask(f"{line}. Redrive {len(todo) - len(parts.refused)} of them?", yes)
-        number = database.transact(partial(start, DeadLetterFilter(ids=todo, states=wanted.states, seen=seen)))
+    if planned.taken:
+        ask(f"{_describe(planned)}. Redrive {len(planned.taken) - len(planned.refusals)} of them?", yes)
+        if planned.harmful and not yes:  # newer events may have been handled while the question was open
+            planned = planning()
+    if planned.taken:
+        number = database.transact(partial(start, wanted, only=planned.taken, left_out=len(planned.left_out)))
         if not detach:
-            _follow(database, number, len(todo), who, wait_s)
+            _follow(database, number, len(planned.taken), who, wait_s)
         job = database.ask(redrive_jobs.job(admin, number))
-    refusals = job["refusals"] or (list(parts.refused.values())[:_SHOWN] if job["left"] else [])
+    refusals = job["refusals"] or (list(planned.refusals.values())[:_SHOWN] if job["left"] else [])
     if json:
         as_json(
             {
-                **counts,
+                **_counts(planned),
                 **{name: job[name] for name in _ENDS},
                 "job": job["id"],
                 "already": job["skipped"],
@@ -91,15 +90,18 @@ def redrive_letters(
         )
     else:
         ends = [f"{job[name]} {name.replace('_', ' ')}" for name in (*_ENDS, "skipped", "refused") if job[name]]
-        say(f"{line}; {', '.join(ends) or 'none redriven'}")
+        say(f"{_describe(planned)}; {', '.join(ends) or 'none redriven'}")
+        _say_left_out(planned, app)
         if job["state"] == "running" and job["left"]:
             say(copyable(f"the workers continue the redrive as job {job['id']}; `bothends dead jobs` shows its progress", app))
-        if len(chosen) < len(set(wanted.ids)):
+        if len(planned.letters) < len(set(wanted.ids)):
             say("dead letters that were already redriven, or do not match the filter, were not included")
         for text in refusals:
             complain(text)
         if wait_s is not None and job["failed_again"]:
-            for letter in database.ask(letters(admin, DeadLetterFilter(ids=todo), limit=min(_SHOWN, job["failed_again"]))):
+            for letter in database.ask(
+                letters(admin, DeadLetterFilter(ids=planned.taken), limit=min(_SHOWN, job["failed_again"]))
+            ):
                 say(f"dead letter {letter.id}: {letter.error}")
             say(copyable("`bothends dead show ID` shows the details", app))
             say("workers do not reload code: after you fix the handler, restart the workers and redrive again")
@@ -120,33 +122,52 @@ def redrive_letters(
     raise typer.Exit(1)
 
 
-def _describe_preview(chosen: Sequence[DeadLetter], parts: RedrivePreview, *, more: bool) -> tuple[str, dict[str, Any]]:
-    """Returns the preview of a redrive as a sentence, and as the fields of its JSON."""
-    others = (
-        (len(parts.overtaken) - parts.unsure, "overtaken (newer events with the same key have been handled)"),
+def _print_preview(planned: RedrivePlan, *, json: bool, app: str | None) -> None:
+    if json:
+        as_json({**_counts(planned), "dry_run": True})
+        return
+    say(_describe(planned))
+    _say_left_out(planned, app)
+    for text in list(planned.refusals.values())[:_SHOWN]:
+        note(text)
+
+
+def _describe(planned: RedrivePlan) -> str:
+    """Returns the plan of a redrive as a sentence."""
+    selected = describe_dead_letters(len(planned.letters), [letter.consumer for letter in planned.letters])
+    counts = [f"{len(planned.ids('ready'))} ready"]
+    counts += [f"{count} {text}" for verdict, text in _NOT_READY.items() if (count := len(planned.ids(verdict)))]
+    return f"{selected}: {', '.join(counts)}{MORE_MATCH if planned.more else ''}"
+
+
+def _say_left_out(planned: RedrivePlan, app: str | None) -> None:
+    """Says how many dead letters the redrive leaves out, which they are, and how to run them on purpose."""
+    by_id = "pass its ID to `bothends dead redrive`"
+    for ids, why in (
         (
-            parts.unsure,
-            "possibly overtaken (the broker did not respond, or the newer events have expired or are too many to check)",
+            planned.ids("overtaken", "unsure"),
+            f"could overwrite newer data. To run one out of order, {by_id}; to run all, add --include-overtaken",
         ),
-        (len(parts.refused), "cannot be redriven"),
-        (len(parts.needless), "already handled or waiting"),
-        (len(parts.expired), "expired (requests past their deadline are closed without being run)"),
-    )
-    reasons = Counter(letter.reason for letter in chosen if letter.old_copy)
-    line = f"{describe_dead_letters(len(chosen), [letter.consumer for letter in chosen])}: {len(parts.ready)} ready"
-    line += "".join(f", {count} {text}" for count, text in others if count)
-    line += "".join(f". {reasons[reason]} {text}" for reason, text in _RESENT.items() if reasons[reason])
-    return line + (MORE_MATCH if more else ""), {
-        "total": len(chosen),
-        "more": more,
-        "ready": len(parts.ready),
-        "overtaken": len(parts.overtaken),
-        "unsure": parts.unsure,
-        "overtaken_ids": parts.overtaken,
-        "refused_ids": list(parts.refused),
-        "needless": len(parts.needless),
-        "expired": len(parts.expired),
-        **{reason: reasons[reason] for reason in _RESENT},
+        (planned.ids("maybe_handled"), f"could take effect twice. If the effect of one is missing, {by_id}"),
+    ):
+        if ids and planned.verdicts[ids[0]] in planned.harmful:
+            listed = " ".join(map(str, ids[:_IDS_SHOWN])) + (" ...; --json lists all" if len(ids) > _IDS_SHOWN else "")
+            say(copyable(f"left out: {amount(len(ids), 'dead letter')} (ID {listed}), which {why}", app))
+
+
+def _counts(planned: RedrivePlan) -> dict[str, Any]:
+    """Returns the plan of a redrive as the fields of its JSON."""
+    overtaken = planned.ids("overtaken", "unsure")
+    return {
+        "total": len(planned.letters),
+        "more": planned.more,
+        **{verdict: len(planned.ids(verdict)) for verdict in ("ready", "unsure", "maybe_handled", "needless", "expired")},
+        "overtaken": len(overtaken),
+        "late": sum(letter.old_copy and letter.reason == "late" for letter in planned.letters),
+        "left_out": len(planned.left_out),
+        "overtaken_ids": overtaken,
+        "maybe_handled_ids": planned.ids("maybe_handled"),
+        "refused_ids": list(planned.refusals),
     }
 
 

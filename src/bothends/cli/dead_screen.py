@@ -85,13 +85,11 @@ def print_groups(groups: Sequence[Mapping[str, Any]], options: str = "") -> None
         paint("    first {}, last {}", _format_time(row["oldest"]), _format_time(row["newest"]))
         if hold := row["hold"]:
             paint("    on hold until {}, by {}: {}", _format_time(hold["until"]), hold["by"], hold["note"])
-        paint(
-            "    [cyan]bothends dead show {}{}[/]  [cyan]bothends dead redrive --fingerprint {}{}[/]",
-            row["example"],
-            options,
-            row["fingerprint"],
-            options,
-        )
+        show = f"bothends dead show {row['example']}{options}"
+        if row["old_copy"]:  # a redrive by filter would leave out every one of them
+            paint("    [cyan]{}[/]", show)
+        else:
+            paint("    [cyan]{}[/]  [cyan]bothends dead redrive --fingerprint {}{}[/]", show, row["fingerprint"], options)
 
 
 def _format_time(at: str) -> str:

@@ -144,7 +144,7 @@ class SimulatedDemoOperator:
                 self.resend_missing()
             for consumer, state in states.items():
                 if state.late_open and not lacking:
-                    self.do(f"bothends dead redrive --consumer {consumer} --dead-reason late")
+                    self.do(f"bothends dead redrive --consumer {consumer} --dead-reason late --include-overtaken")
             return all_handled and all(state.verified for state in states.values())
 
         self.until("all events are handled and verified", is_whole)

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from bothends.admin import causes, consumers, keys, open_calls, outbox
 from bothends.admin.dead_letters import letters, record_of, show
+from bothends.admin.redrive_preview import plan
 from bothends.core.display import amount, parse
 from bothends.engine.repairs import dead_letters, redrive_jobs
 from bothends.engine.repairs.audit import consumer_row
@@ -40,25 +41,38 @@ class OperatorActionResult(NamedTuple):
     """The page to which the browser is redirected. None for a preview, which shows the form again."""
     changed: bool = True
     job: int | None = None
+    left_out: int = 0
     diff: Sequence[str] = ()
     problem: str | None = None
 
 
 def start_job(visit: DashboardRequestContext, asked: inputs.NewJob) -> OperatorActionResult:
-    """Starts a redrive job for dead letters with the same cause. Workers run the job. A repeated request returns that job."""
+    """Starts a redrive job for dead letters with the same cause. Workers run the job. A repeated request returns that job.
+
+    Without `ids`, the job leaves out the dead letters that may have been handled, and the overtaken ones unless
+    `include_overtaken` is true. `left_out` counts them.
+    """
     database, name = visit.consumer(asked.consumer)
+    admin = database.store.admin
     wanted = dead_letters.DeadLetterFilter(ids=asked.ids, consumer=name, fingerprint=asked.fingerprint, seen=asked.seen)
+    include = asked.include_overtaken
+    planned = plan(visit.console, database, wanted, {}, limit=asked.count, include_overtaken=include)
+    left_out = len(planned.left_out)
     job = database.transact(
         lambda: redrive_jobs.start(
-            database.store.admin,
+            admin,
             wanted,
             visit.actor(asked.reason),
-            most=asked.count,
+            only=planned.taken,
+            left_out=left_out,
+            include_overtaken=include,
             rate=asked.rate,
             stop_after_failures=asked.stop_after_failures,
         )
     )
-    return OperatorActionResult(f"Redrive job {job} has started.", f"/jobs/{database.name}/{job}", job=job)
+    without = f", and leaves out {amount(left_out, 'dead letter')}" if left_out else ""
+    said = f"Redrive job {job} has started{without}."
+    return OperatorActionResult(said, f"/jobs/{database.name}/{job}", job=job, left_out=left_out)
 
 
 def cancel_job(visit: DashboardRequestContext, asked: inputs.NumberedAct) -> OperatorActionResult:

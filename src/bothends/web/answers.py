@@ -35,6 +35,7 @@ class Done(TypedDict):
     said: str
     changed: bool
     job: int | None
+    left_out: int
     diff: list[str]
     problem: str | None
 
@@ -168,6 +169,7 @@ class RedrivePlan(TypedDict):
     ready: list[int]
     overtaken: int
     unsure: int
+    maybe_handled: list[int]
     refused: int
     needless: int
     expired: int

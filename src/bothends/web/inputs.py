@@ -116,6 +116,7 @@ class NewJob(Selection, kw_only=True):
     count: Annotated[int, Meta(ge=1, le=JOB_MAX, description="The maximum number of dead letters to redrive.")]
     rate: Annotated[float, Meta(ge=0.001, le=10_000, description="The maximum number of messages per second.")] | None = None
     stop_after_failures: Annotated[int, Meta(ge=1, le=JOB_MAX)] | None = None
+    include_overtaken: Annotated[bool, Meta(description="Also redrive the dead letters that would run out of order.")] = False
     reason: Reason = ""
 
 

@@ -13,7 +13,7 @@ from bothends.admin import keys as admin_keys
 from bothends.admin import outbox as admin_outbox
 from bothends.admin.console import AdminDatabase
 from bothends.admin.consumers import workers
-from bothends.admin.redrive_preview import expired_requests, preview
+from bothends.admin.redrive_preview import QUICK_READ_MAX, expired_requests, overtaken, plan
 from bothends.admin.running import longest_first, runs
 from bothends.admin.status_types import Comparison, ConsumerStatus
 from bothends.base.config.resolving import shown, unknown_variables
@@ -22,17 +22,14 @@ from bothends.core.open_calls import needs_decision
 from bothends.engine.repairs import redrive_jobs
 from bothends.engine.repairs.dead_letters import DeadLetterFilter
 from bothends.engine.repairs.errors import OperatorTargetNotFound
-from bothends.engine.repairs.redrive import sorting
 from bothends.errors import ConfigError, hint
 from bothends.features.lost_events import missing_events
-from bothends.stores.operations.audit_log import audit_rows
+from bothends.stores.operations.audit_log import audit_rows, latest_detail
 from bothends.web import answers, inputs, lost_events, story
 from bothends.web.backend import DashboardRequestContext, count_missing
 from bothends.web.bodies import body_of, cut_headers, editable
 
 Data = dict[str, Any]
-_READ_MAX = 2_000
-"""Largest number of a partition's records that a page reads."""
 
 
 def status(visit: DashboardRequestContext, _: inputs.Input) -> Data:
@@ -113,37 +110,36 @@ def redrive_plan(visit: DashboardRequestContext, asked: inputs.Selection) -> Dat
     """A preview of redriving the dead letters with one cause. Pass `seen` and `count` to `POST /api/jobs`.
 
     The oldest 500 dead letters are checked. `ready` lists those that would run in order. `overtaken` counts those that would
-    run after newer events with the same key, and `unsure` is how many of these cases are uncertain. The others would not run:
-    they are `refused`, `needless` (already handled or waiting), or requests that have `expired`.
+    run after newer events with the same key, and `unsure` is how many of these cases are uncertain. `maybe_handled` lists those
+    that could take effect twice. The others would not run: they are `refused`, `needless` (already handled or waiting), or
+    requests that have `expired`.
     """
     database, _ = visit.consumer(asked.consumer)
     admin = database.store.admin
     seen = database.ask(dead_letters.seen_now(admin))
     _, name, cause = _cause(visit, asked)
     wanted = DeadLetterFilter(ids=asked.ids, consumer=name, fingerprint=asked.fingerprint, seen=seen)
-    first = database.ask(dead_letters.letters(admin, wanted, limit=inputs.IDS_MAX)) if cause else []
-    parts = database.ask(preview(visit.console, admin, first, {}, _READ_MAX))
-    count = len(first) if cause is None or asked.ids or len(first) < inputs.IDS_MAX else cause["count"]
+    planned = plan(visit.console, database, wanted, {}, limit=inputs.IDS_MAX, is_quick=True)
+    count = cause["count"] if cause and planned.more else len(planned.letters)
     return {
         "cause": cause,
         "seen": seen,
         "count": min(count, redrive_jobs.JOB_MAX),
-        "ready": parts.ready,
-        "overtaken": len(parts.overtaken),
-        "unsure": parts.unsure,
-        "refused": len(parts.refused),
-        "needless": len(parts.needless),
-        "expired": len(parts.expired),
+        "ready": planned.ids("ready"),
+        "overtaken": len(planned.ids("overtaken", "unsure")),
+        "maybe_handled": planned.ids("maybe_handled"),
+        **{verdict: len(planned.ids(verdict)) for verdict in ("unsure", "refused", "needless", "expired")},
     }
 
 
 def job(visit: DashboardRequestContext, asked: inputs.DashboardItemIdInput) -> Data:
-    """The progress of one redrive job."""
+    """The progress of one redrive job. `left_out` counts the dead letters that it did not take, because they could do harm."""
     database = visit.database(asked.service)
     details = database.ask(redrive_jobs.job(database.store.admin, asked.id))
     if not all(visit.owns(database, name) for name in details["consumers"]):
         raise OperatorTargetNotFound("this redrive job belongs to another application; open that application's dashboard")
-    return {"service": asked.service, **details}
+    start = database.ask(latest_detail(database.store.admin, "dead redrive", f"redrive job {asked.id}"))
+    return {"service": asked.service, **details, "left_out": start.get("left_out", 0)}
 
 
 def letter(visit: DashboardRequestContext, asked: inputs.DashboardItemIdInput) -> Data:
@@ -154,7 +150,7 @@ def letter(visit: DashboardRequestContext, asked: inputs.DashboardItemIdInput) -
     details = database.ask(dead_letters.show(admin, asked.id))
     body = database.ask(dead_letters.record_of(admin, asked.id))[1].value
     waiting = database.ask(dead_letters.letters(admin, DeadLetterFilter(ids=[asked.id], states=("open", "discarded"))))
-    parts = database.ask(sorting(admin, visit.console.broker_of, waiting, _READ_MAX))
+    found = database.ask(overtaken(visit.console, admin, waiting, QUICK_READ_MAX))
     cause = DeadLetterFilter(consumer=details["consumer"], fingerprint=details["fingerprint"])
     others = [other.id for other in database.ask(dead_letters.letters(admin, cause, limit=2)) if other.id != asked.id]
     return details | {
@@ -165,8 +161,8 @@ def letter(visit: DashboardRequestContext, asked: inputs.DashboardItemIdInput) -
         "body": body_of(body and redactor.body(body)),
         "editable": editable(redactor, body),
         "headers": cut_headers(details["headers"]),
-        "overtaken": bool(parts.overtaken),
-        "unsure": bool(parts.unsure),
+        "overtaken": asked.id in found,
+        "unsure": asked.id in found.unsure,
         "expired": bool(database.ask(expired_requests(visit.console, admin, waiting))),
         **story.of_dead_letter(visit, details["message_id"]),
     }

@@ -218,7 +218,13 @@ def test_two_outboxes_with_one_source_leave_the_choice_to_the_command(tmp_path):
 @pytest.mark.parametrize(
     ("options", "reason", "screen", "question", "page"),
     [
-        ({}, "late", "it can run out of order:", "would run out of order", "safe to handle out of order"),
+        (
+            {},
+            "late",
+            "it can run out of order:",
+            "newer events with the same key have been handled",
+            "safe to handle out of order",
+        ),
         (
             {"inbox": False},
             "maybe_handled",
@@ -242,7 +248,6 @@ def test_the_dead_letter_of_a_resent_event_says_what_to_decide(ends, dashboard, 
     assert page in client.get("/dead-letters/stock/1").text
     plan = client.get("/redrive", params={"consumer": ends.name, "fingerprint": ends.json("dead", "list")[0]["fingerprint"]})
     assert (page in plan.text, "will fail again" in plan.text, "stay in order" in plan.text) == (True, False, False)
-    if reason == "late":
-        assert ends.json("dead", "redrive", "--consumer", ends.name, "--skip-overtaken", "--yes")["job"] is None
-    assert ends.json("dead", "redrive", "--consumer", ends.name, "--wait", "--yes")[reason] == 1
+    assert ends.json("dead", "redrive", "--consumer", ends.name, "--yes")["job"] is None
+    assert ends.json("dead", "redrive", "1", "--consumer", ends.name, "--wait", "--yes")[reason] == 1
     assert (ends.effects(), ends.dead()) == (["a2", "a1"], [])

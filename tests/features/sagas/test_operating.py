@@ -137,7 +137,7 @@ def test_an_instance_stays_while_a_dead_start_could_begin_it_again(world, bothen
     world.h.connection().execute(open_store(world.url).admin.write(leaving_its_topic))
     purge_years_later(world, bothends)
     assert stored_keys(world) == ["t"]
-    bothends("dead", "redrive", "--consumer", "travel.trips", "--yes")
+    bothends("dead", "redrive", "--consumer", "travel.trips", "--include-overtaken", "--yes")
     bothends("purge", "--yes")
     world.settle()
     assert ([one.reason for one in world.h.dead], [step.status for step in world.steps()]) == (["saga_ended"], ["done"])

@@ -4,41 +4,43 @@ In one transaction, the message goes back into ``parked`` with its position, its
 row changes from dead to parked. Any worker then runs it; nothing is sent to the broker. Redriving is idempotent.
 
 A dead letter is *overtaken* if later messages of its key were already handled: a redrive would apply an old event after newer
-ones. A held key has not advanced, so its dead letter is not overtaken. For other keys, the broker's log is read from the dead
-letter to the group's position, once per partition and up to a limit. If records have expired or were not read, the dead letter
-counts as overtaken.
+ones. A key has not advanced past the dead letter that holds it. For other dead letters, the broker's log is read from the dead
+letter to the group's position and a little beyond, once per partition and up to a limit. If records before the position have
+expired or were not read, the dead letter counts as overtaken.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from itertools import islice
+from itertools import chain, islice
 from typing import Literal
 
 from bothends.base.codecs import erased
 from bothends.base.codecs.cloudevents import is_name
-from bothends.brokers.contract import Broker
+from bothends.brokers.contract import Broker, Lag
 from bothends.core.open_calls import needs_decision
 from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
 from bothends.engine.repairs.dead_letters import is_held_by_other_letter, locked, release_held_key
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.engine.repairs.topic_records import pages
 from bothends.errors import ConfigError, PositionLost, PublishError
-from bothends.message import Headers
-from bothends.stores.connection import Connection
+from bothends.message import Headers, Record
 from bothends.stores.consumers import seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import dead_letter_rows, inbox_rows, key_rows
 from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.operations.inbox_rows import InboxKey
-from bothends.stores.steps import Steps, run
+from bothends.stores.steps import Steps
 
 Outcome = Literal["redriven", "already_waiting", "already_done"]
 READ_MAX = 100_000
 """Largest number of records that are read per partition to find overtaken dead letters."""
+_AHEAD_MAX = 5_000
+"""Largest number of records that are read beyond the group's position, which waits for its oldest unfinished record."""
 REFUSABLE = ("conflict", "outcome_unknown")
 """Reasons for which a redrive without decisions may be refused."""
 _UNKNOWN = ("unknown", "in_progress")
@@ -187,95 +189,83 @@ def _park(admin: AdminSteps, letter: DeadLetter) -> Steps[None]:
 
 
 @dataclass(frozen=True, slots=True)
-class RedriveOrderingResult:
-    """Dead letters, split into those that can be redriven in order and those that later messages of their key have overtaken.
-    ``unsure`` counts those in ``overtaken`` for which that could not be checked completely."""
+class OvertakenLetters:
+    """The ids of the dead letters that later messages of their key have overtaken, or may have."""
 
-    ready: Sequence[DeadLetter]
-    overtaken: Sequence[DeadLetter] = ()
-    unsure: int = 0
+    certain: set[int]
+    unsure: set[int]
+    """Those that could not be checked completely."""
 
-
-def sort(
-    connection: Connection,
-    admin: AdminSteps,
-    broker_of: Callable[[str], Broker | None],
-    letters: Sequence[DeadLetter],
-    *,
-    read_max: int = READ_MAX,
-) -> RedriveOrderingResult:
-    """Splits dead letters into ready and overtaken ones, by running ``sorting`` on ``connection`` without a time limit."""
-    return run(sorting(admin, broker_of, letters, read_max), connection)
+    def __contains__(self, letter_id: int) -> bool:
+        return letter_id in self.certain or letter_id in self.unsure
 
 
-def sorting(
-    admin: AdminSteps, broker_of: Callable[[str], Broker | None], letters: Sequence[DeadLetter], read_max: int
-) -> Steps[RedriveOrderingResult]:
-    """Splits dead letters into those that are ready to redrive and those that later messages of their key have overtaken.
-    ``broker_of`` returns a consumer's broker; if it returns None, each dead letter whose key is not held counts as unsure."""
+def find_overtaken(
+    admin: AdminSteps, broker_of: Callable[[str], Broker | None], letters: Sequence[DeadLetter], read_max: int = READ_MAX
+) -> Steps[OvertakenLetters]:
+    """Finds the dead letters that later messages of their key have overtaken. ``broker_of`` returns a consumer's broker; if it
+    returns None, each dead letter that does not hold its key counts as unsure."""
+    keyed = [letter for letter in letters if letter.keyed and letter.key is not None]
+    holders = yield from dead_letter_rows.holders_among(admin, [letter.id for letter in keyed])
+    found = OvertakenLetters(set(), set())
     partitions: dict[tuple[str, str, int], list[DeadLetter]] = {}
-    for letter in letters:
-        if letter.old_copy or not letter.keyed or letter.key is None:
-            continue
-        if not (yield from key_rows.is_held(admin, letter.queue)):
+    for letter in keyed:
+        # A resent copy comes after its key's later events in the log, so reading on from it would not find them.
+        if letter.old_copy:
+            (found.certain if letter.reason == "late" else found.unsure).add(letter.id)
+        elif letter.id not in holders:
             partitions.setdefault((letter.consumer, letter.topic, letter.partition), []).append(letter)
-    # A resent copy comes after its key's later events in the log, so reading on from it would not find them.
-    resent = [letter for letter in letters if letter.old_copy and letter.keyed]
-    overtaken_ids = {letter.id for letter in resent}
-    unsure = sum(letter.reason != "late" for letter in resent)
     for (consumer, _, _), group in partitions.items():
-        broker = broker_of(consumer)
-        try:
-            group_overtaken, whole = (
-                (set[int](), False) if broker is None else (yield from _overtaken(admin, broker, group, read_max))
-            )
-        except ConfigError, PositionLost, PublishError:
+        in_group = OvertakenLetters(set(), {letter.id for letter in group})
+        if (broker := broker_of(consumer)) is not None:
             # Report these as unsure instead of failing, since the redrive itself needs no broker.
-            group_overtaken = set[int]()
-            whole = False
-        overtaken_ids |= group_overtaken if whole else {letter.id for letter in group}
-        unsure += 0 if whole else len(group) - len(group_overtaken)
-    return RedriveOrderingResult(
-        [x for x in letters if x.id not in overtaken_ids], [x for x in letters if x.id in overtaken_ids], unsure
-    )
+            with suppress(ConfigError, PositionLost, PublishError):
+                in_group = yield from _search_partition(admin, broker, group, read_max)
+        found.certain.update(in_group.certain)
+        found.unsure.update(in_group.unsure)
+    return found
 
 
-def _overtaken(admin: AdminSteps, broker: Broker, group: Sequence[DeadLetter], read_max: int) -> Steps[tuple[set[int], bool]]:
-    """Returns the ids of the overtaken dead letters in ``group``, which are of one consumer and partition, and whether all
-    records up to the consumer's position were read."""
+def _search_partition(admin: AdminSteps, broker: Broker, group: Sequence[DeadLetter], read_max: int) -> Steps[OvertakenLetters]:
+    """Finds the overtaken dead letters in ``group``, which are of one consumer and partition."""
     first = group[0]
     topic = first.topic
-    partition = first.partition
     name = (yield from consumer_row(admin, first.consumer)).group
-    position, low = next(((x.position, x.low) for x in broker.lag(name, [topic]) if x.partition == partition), (-1, 0))
+    missing = Lag(topic, first.partition, position=-1, low=0, high=0)
+    lag = next((lag for lag in broker.lag(name, [topic]) if lag.partition == first.partition), missing)
     log = broker.topic_ids([topic]).get(topic, "")
-    by_key: dict[bytes | None, list[tuple[int, int]]] = {}
+    # If the topic was deleted and created again since, all of its records are later.
+    offsets = {letter.id: letter.offset if letter.log in ("", log) else -1 for letter in group}
+    by_key: dict[bytes | None, list[int]] = {}
     for letter in group:
-        # If the topic was deleted and created again since, all of its records are later.
-        offset = letter.offset if letter.log in ("", log) else -1
-        by_key.setdefault(letter.record_key, []).append((letter.id, offset))
-    begin = min(offset for letters in by_key.values() for _, offset in letters) + 1
-    expired = begin < min(low, position)
+        by_key.setdefault(letter.record_key, []).append(letter.id)
     ignored = set((yield from seen(admin, "ignored", first.consumer_id)))
     ignored -= set((yield from seen(admin, "received", first.consumer_id)))
-    overtaken_ids = set[int]()
-    records = (record for page in pages(broker, topic, partition, max(begin, low), position) for record in page)
-    for record in islice(records, read_max):
-        for id_, offset in by_key.get(record.key, ()):
-            if (
-                offset < record.origin.offset
-                and id_ not in overtaken_ids
-                and (yield from _was_processed(admin, first.consumer_id, record.headers, ignored))
-            ):
-                overtaken_ids.add(id_)
-    return overtaken_ids, not expired and next(records, None) is None
+    begin = max(min(offsets.values()) + 1, lag.low)
+    behind = _records(broker, lag, begin, lag.position)
+    ahead = _records(broker, lag, max(begin, lag.position), lag.high)
+    certain = set[int]()
+    for record in chain(islice(behind, read_max), islice(ahead, min(read_max, _AHEAD_MAX))):
+        offset = record.origin.offset
+        earlier = [id_ for id_ in by_key.get(record.key, ()) if offsets[id_] < offset and id_ not in certain]
+        if earlier and (yield from _was_processed(admin, first.consumer_id, record.headers, ignored, offset < lag.position)):
+            certain.update(earlier)
+    is_whole = next(behind, None) is None
+    expired_until = min(lag.low, lag.position)
+    unchecked = {id_ for id_, offset in offsets.items() if not is_whole or offset + 1 < expired_until}
+    return OvertakenLetters(certain, unchecked - certain)
 
 
-def _was_processed(admin: AdminSteps, consumer: int, headers: Headers, ignored: set[str]) -> Steps[bool]:
+def _records(broker: Broker, lag: Lag, begin: int, end: int) -> Iterator[Record]:
+    return chain.from_iterable(pages(broker, lag.topic, lag.partition, begin, end))
+
+
+def _was_processed(admin: AdminSteps, consumer: int, headers: Headers, ignored: set[str], is_settled: bool) -> Steps[bool]:
+    """Returns whether the consumer has handled a record. ``is_settled`` says that the group's position is past it."""
     names = {name.lower(): value.decode(errors="replace") for name, value in headers}
     if not is_name(names.get("ce_id", "")) or not is_name(names.get("ce_source", "")):
-        return True  # a foreign format: handled, since the group's position is past it
+        return is_settled  # a foreign format
     is_processed = yield from inbox_rows.is_processed(admin, InboxKey(consumer, names["ce_id"], names["ce_source"]))
-    if is_processed is None:  # no row: ignored, or purged since
-        return names.get("ce_type") not in ignored
+    if is_processed is None:  # no row: unread, ignored, or purged since
+        return is_settled and names.get("ce_type") not in ignored
     return is_processed

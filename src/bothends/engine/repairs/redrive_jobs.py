@@ -45,6 +45,9 @@ def start(
     wanted: DeadLetterFilter,
     actor: AuditActor,
     *,
+    only: Sequence[int] | None = None,
+    left_out: int = 0,
+    include_overtaken: bool = False,
     most: int = JOB_MAX,
     rate: float | None = None,
     stop_after_failures: int | None = None,
@@ -53,15 +56,19 @@ def start(
     """Starts a redrive job for the first ``most`` (at most ``JOB_MAX``) dead letters that ``wanted`` selects, and returns its
     number.
 
-    With ``wanted.seen``, repeating the same selection returns the same job. ``rate`` limits the dead letters per second.
-    ``stop_after_failures`` stops the job once that many have failed again. Raises ConfigError for a value out of range.
+    ``only`` limits the job to the dead letters that a plan has taken (``admin/redrive_preview.py``). The audit log records how
+    many the plan has ``left_out``, and whether it was to ``include_overtaken`` ones. With ``wanted.seen``, repeating the same
+    request returns the same job. ``rate`` limits the dead letters per second. ``stop_after_failures`` stops the job once that
+    many have failed again. Raises ConfigError for a value out of range.
     """
     if rate is not None and not 0.001 <= rate <= 10_000:
         raise ConfigError(f"a redrive cannot have the rate {rate:g}; give 0.001 to 10000 dead letters per second")
     if stop_after_failures is not None and not 1 <= stop_after_failures <= JOB_MAX:
         raise ConfigError(f"a redrive cannot stop after {stop_after_failures} failures; give 1 to {JOB_MAX}")
     selection = yield from selection_of(admin, wanted)
-    request = hashlib.sha256(json.dumps(astuple(wanted)).encode()).hexdigest() if wanted.seen else None
+    if only is not None:
+        selection, most = selection._replace(ids=only), min(most, len(only))
+    request = hashlib.sha256(json.dumps([*astuple(wanted), include_overtaken]).encode()).hexdigest() if wanted.seen else None
     number = yield from redrive_job_rows.add(
         admin,
         request=request,
@@ -77,7 +84,13 @@ def start(
     total = yield from redrive_job_rows.add_letters(admin, number, selection, max(0, min(most, JOB_MAX)))
     consumers = [wanted.consumer] if wanted.consumer else (yield from redrive_job_rows.consumers_of(admin, number))
     yield from redrive_job_rows.begin(admin, number, total, consumers)
-    detail = {"consumers": consumers, "total": total, "rate": rate, "stop_after_failures": stop_after_failures}
+    detail: dict[str, object] = {
+        "consumers": consumers,
+        "total": total,
+        "rate": rate,
+        "stop_after_failures": stop_after_failures,
+    }
+    detail |= {"left_out": left_out, "include_overtaken": include_overtaken}
     yield from audit(admin, actor, "dead redrive", f"redrive job {number}", detail)
     return number
 

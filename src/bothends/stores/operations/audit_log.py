@@ -7,6 +7,7 @@ from typing import Any, NamedTuple, TypedDict
 
 from bothends.stores.consumers import LOST_TOPIC
 from bothends.stores.dialect import AdminSteps, SqlBuilder
+from bothends.stores.meta import parsed
 from bothends.stores.operations.queries import listed, named
 from bothends.stores.steps import Steps
 
@@ -53,6 +54,13 @@ def of_target(admin: AdminSteps, target: str) -> Steps[list[dict[str, Any]]]:
     query = "select {at:at}, by, verb, reason from {s}.audit where target = :target order by id desc limit 20"
     result = yield admin.sql(query, target=target)
     return named(result, "at by verb reason")
+
+
+def latest_detail(admin: AdminSteps, verb: str, target: str) -> Steps[dict[str, Any]]:
+    """Returns the detail of the newest audit row with this verb and target. Empty if there is none, or if it was truncated."""
+    query = "select detail from {s}.audit where target = :target and verb = :verb order by id desc limit 1"
+    result = yield admin.sql(query, verb=verb, target=target)
+    return next((parsed(detail, dict) or {} for (detail,) in result.rows), {})
 
 
 def last_pause(admin: AdminSteps, names: Collection[str]) -> Steps[Pause | None]:

@@ -19,8 +19,10 @@ from bothends.stores.steps import Steps
 
 _STATES = ("open", "redriven", "done", "discarded")
 _FINGERPRINT_DIGITS = 16
-_MAY_HOLD = f"{KEY} and state = 'open' and reason not in ('conflict', 'skipped') and fingerprint <> 'skipped'"
 _OLD_COPY = ("late", "maybe_handled")
+_HOLDER = f"""select id from {{s}}.dead_letters where {KEY} and state = 'open' and reason not in ('conflict', 'skipped')
+        and fingerprint <> 'skipped'
+    order by reason = 'outcome_unknown' desc, reason in {_OLD_COPY} and attempts = 0, position desc limit 1"""
 _IDS_AT_ONCE = 500
 _COLUMNS = """d.id, c.name, d.owner, d.state, d.reason, d.fingerprint, d.error, d.source, d.message_id, d.type, d.topic,
     d.record_log, d.record_partition, d.record_offset, d.keyed, d.key, d.record_key, d.position, d.attempts, d.crashes,
@@ -335,12 +337,19 @@ def holding(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[list[int]]:
     precedence, because it blocks the key even with ``then="pass"``, where later ones do not. An old copy may arrive at a held
     key but never blocks it, so it is chosen last.
     """
-    rows = yield admin.sql(
-        f"select id from {{s}}.dead_letters where {_MAY_HOLD} order by reason = 'outcome_unknown' desc, "
-        f"reason in {_OLD_COPY} and attempts = 0, position desc limit 1",
-        **queue._asdict(),
-    )
+    rows = yield admin.sql(_HOLDER, **queue._asdict())
     return [int(row[0]) for row in rows.rows]
+
+
+def holders_among(admin: AdminSteps, ids: Sequence[int]) -> Steps[set[int]]:
+    """Returns those of these dead letters that block a held key, as ``holding`` determines them. Takes no lock."""
+    same_key = KEY.replace("= :", "= d.")
+    result = yield admin.sql(
+        f"select id from {{s}}.dead_letters d where id {{any:ids}} and (select state from {{s}}.blocked_keys where {same_key}) "
+        f"= 'held' and id = ({_HOLDER.replace(KEY, same_key)})",
+        ids=admin.values(ids),
+    )
+    return {id_ for (id_,) in result.rows}
 
 
 def replace_body(admin: AdminSteps, letter_id: int, body: bytes | None, edited_hash: bytes) -> Steps[None]:

@@ -60,9 +60,11 @@ def dead(
     older_than_s: float | None = None,
     name: str | None = None,
     discarded: bool = True,
+    overtaken: bool | None = None,
 ) -> Steps[list[HeldEvent]]:
     """Returns, in order, the held events that relays have given up on and that match every given condition. Only the first
-    10,000 of ``seqs`` count. ``discarded`` includes those that a relay has yet to discard."""
+    10,000 of ``seqs`` count. ``discarded`` includes those that a relay has yet to discard. ``overtaken`` selects by whether
+    an event's key was allowed to continue."""
     params: dict[str, Any] = {}
     condition = "state = 'dead'" + (f" and seq in ({listed(params, 'seq', seqs[:_NAMED_MAX])})" if seqs else "")
     if reason:
@@ -75,6 +77,8 @@ def dead(
         params = params | name_params
     if not discarded:
         condition += " and coalesce(owner_request, '') <> 'discard'"
+    if overtaken is not None:
+        condition += f" and {'' if overtaken else 'not '}(passed and key is not null)"
     return (yield from _events(admin, condition, limit, **params, reason=reason, older=older_than_s))
 
 

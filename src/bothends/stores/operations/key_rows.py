@@ -109,12 +109,6 @@ def find(admin: AdminSteps, consumer: int, key: bytes, topic: str | None, *, loc
     ]
 
 
-def is_held(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[bool]:
-    """Returns whether a dead letter blocks the key until an operator acts. Takes no lock."""
-    result = yield admin.sql(f"select 1 from {{s}}.blocked_keys where {KEY} and state = 'held'", **queue._asdict())
-    return bool(result.rows)
-
-
 def is_held_once_locked(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[bool]:
     """Locks a key, and returns whether a dead letter blocks it until an operator acts. Runs in the caller's transaction."""
     row = yield admin.sql(f"select state from {{s}}.blocked_keys where {KEY} {{lock}}", **queue._asdict())
