@@ -560,13 +560,9 @@ def test_keys_in_utf_16_are_refused(bothends, project, encoding):
 
 @pytest.mark.slow
 @only_on(POSTGRESQL)
-def test_a_publication_of_all_tables_is_met_before_anything_changes(shop):
+def test_a_publication_of_all_tables_lets_outbox_rows_be_erased(shop):
     shop.write(KEY, SECRET)
     shop.shelf.sql("create publication everything for all tables")
-    shop.cli("erase", "--key", KEY, "--unhandled", "--yes", status=2)
-    assert shop.count("audit") == 0
-    for statement in " ".join(shop.cli.err.split()).rpartition("once: ")[2].split("; "):
-        shop.shelf.sql(statement)
     assert shop.erase(KEY, "--unhandled")["erased"]
 
 

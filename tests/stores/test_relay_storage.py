@@ -97,7 +97,7 @@ def test_a_child_with_rows_that_are_not_done_stays(outbox: Outbox) -> None:
 def test_an_open_or_prepared_transaction_keeps_its_child(outbox: Outbox, prepare: bool) -> None:
     with psycopg.connect(outbox.url) as writer:
         writer.tpc_begin(writer.xid(1, f"rotate-{outbox.url[-12:]}", "q"))
-        writer.execute(INSERT, ["late"])
+        writer.execute(INSERT.replace("'k'::bytea", "null"), ["late"])
         if prepare:
             writer.tpc_prepare()
         outbox.sql.execute(INSERT, ["a"])
@@ -222,6 +222,18 @@ def test_a_repair_that_fails_again_and_again_does_not_use_up_the_sequence(outbox
     cursors = run(leases.cursors(EVERY_LANE), outbox.connection)
     page = run(outbox.steps.rows.fetch([OutboxLaneGroupCursor(EVERY_LANE, *cursors[0])], limit=100), outbox.connection)
     assert [row[3].decode() for row in page.rows] == [f"{letter}{number}" for letter in "abc" for number in range(1, 11)]
+
+
+def test_renumbered_rows_stay_ahead_of_those_that_are_committed_during_the_repair(outbox: Outbox) -> None:
+    outbox.sql.execute("insert into bothends.relay_progress (relay, lanes, hwm, snapshot) values (1, -1, 500, '3:3:')")
+    outbox.sql.execute(INSERT, ["a"])
+    run(outbox.steps.leases.stamp("cluster", "other/00000001/1/other"), outbox.connection)
+    outbox.connection.begin()
+    run(outbox.steps.leases.rewind_all("cluster", "mine"), outbox.connection)
+    outbox.sql.execute(INSERT, ["b"])
+    outbox.connection.commit()
+    order = outbox.sql.execute("select string_agg(left(id, 1), '' order by seq), min(seq) > 500 from bothends.outbox")
+    assert order.fetchone() == ("a" * 10 + "b" * 10, True)
 
 
 def test_two_relays_that_find_another_cluster_start_over_once(outbox: Outbox) -> None:

@@ -68,7 +68,7 @@ class EventType:
     key: str | Callable[[Any], str | None] | None
     topic: str | None
     strict: bool
-    """Whether transactions that add events of the same key wait for each other, so that order holds even if they overlap."""
+    """Whether transactions that add events of the same key wait for each other, so that no two commit at the same moment."""
     cls: Any
     """The class itself."""
     oldest: bool = dataclasses.field(default=False, kw_only=True)
@@ -120,8 +120,8 @@ def event[E](
         key: The attribute that identifies the event's entity, or a function that takes the event and returns the key. Events
             with the same key stay in order.
         topic: The topic's name, 1 to 249 of the characters ``A-Z a-z 0-9 . _ -``. The default is ``<service>.events``.
-        strict: If True, transactions that add events with the same key wait for each other, so that the events are in commit
-            order.
+        strict: If True, transactions that add events with the same key wait for each other, so that the events have an order
+            even if the transactions share no row.
         oldest: Pass True if messages of earlier versions can no longer arrive, so that no upcaster to this version is needed.
         codec: Sends the body in the Confluent wire format, using a schema registry: ``"avro"``, ``"json-schema"``, or a
             Protobuf message class with the same field names. By default the body is plain JSON.

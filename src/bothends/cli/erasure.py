@@ -78,7 +78,6 @@ def erase(
         with progress("searching", None) as advance:
             search = ErasureKeySearch(app_console, target, newest, advance)
             survey = search.survey()
-        removal.check_possible(survey)
         left = survey
         given_up: list[UnhandledMessageToErase] = []
         problem = _find_obstacle(survey, may_give_up=unhandled)

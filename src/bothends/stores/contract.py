@@ -92,8 +92,9 @@ class OutboxSteps(Protocol):
         """Inserts events into the outbox, in the given order. They exist if and when the transaction commits. Not safe to
         repeat.
 
-        Rows with ``strict`` must be published in the order in which their transactions commit, per topic and key. So a second
-        transaction that adds such a row for the same key must wait until the first one ends.
+        The undelayed rows of one topic and key must be published in the order in which their transactions commit, unless two
+        commit at the same moment. ``strict`` rules that out: a second transaction that adds such a row for the same key must
+        wait until the first one ends.
 
         A row with ``given_id`` has an id that the application chose. Raises DuplicateEventId if its source has added that id
         before, even if that event is deleted by now (``given_ids`` keeps these ids for some days). Then nothing of that row is

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -98,6 +99,26 @@ def test_a_given_id_is_still_used_once(database: str) -> None:
         with pytest.raises(DuplicateEventId):
             outbox.add(db, {}, type="t", id="a")
     assert waiting(database) == 1
+
+
+@pytest.mark.slow
+def test_an_overtaken_event_is_in_the_slot_once_and_in_commit_order(database: str) -> None:
+    """The trigger ``debezium`` keeps events out of the outbox, so none is moved at COMMIT."""
+    with psycopg.connect(database) as slow:
+        Service("shop", debezium=True).outbox.add(slow, {}, type="slow.request", key="k")
+        add(database, "quick.request", key="k")
+    until(lambda: b"slow.request" in inserted(database))
+    assert re.findall(rb"(slow|quick)\.request", inserted(database)) == [b"quick", b"slow"]
+
+
+def inserted(database: str) -> bytes:
+    """Returns the changes that wait in the slot, with binary values."""
+    changes = sql(
+        database,
+        f"select string_agg(data, '') from pg_logical_slot_peek_binary_changes('{slot_of(database)}', null, null, "
+        "'proto_version', '1', 'publication_names', 'bothends_debezium', 'binary', 'true')",
+    )
+    return bytes(changes or b"")
 
 
 @pytest.mark.slow

@@ -233,6 +233,20 @@ def test_debezium_takes_over_from_a_relay_and_hands_back(site: Site) -> None:
     check_handled(site)
 
 
+def test_overtaken_events_are_published_once_and_in_commit_order(site: Site) -> None:
+    follow(site.database, "table.sql", "slot.sql", "switch.sql")
+    outbox, committed = site.service.outbox, []
+    with psycopg.connect(site.database) as slow, psycopg.connect(site.database) as quick:
+        for n in range(10):
+            last, first = (outbox.add(db, Counted("k", n), topic=site.topic) for db in (slow, quick))
+            quick.commit()
+            slow.commit()
+            committed += [first.encode(), last.encode()]
+    with site.debezium() as said:
+        until(lambda: waiting(site.database) == 0, said=said)
+    assert [dict(record.headers)["ce_id"] for record in site.records(site.topic)] == committed
+
+
 def test_no_event_is_lost_with_the_slot(site: Site) -> None:
     follow(site.database, "table.sql", "slot.sql", "switch.sql")
     site.add_round()

@@ -185,7 +185,7 @@ def test_rolled_back_and_savepoints_and_empty_and_null_bodies(pg_log: Rig, other
 
 
 def test_overlapping_transactions_of_one_key_come_in_commit_order(pg_log: Rig, other: Connection) -> None:
-    """Polling cannot: the sequence says which was added first, not which committed first."""
+    """Each late event is moved, and so is in the log twice."""
     pg_log.broker.create_topic("t", 1)
     reading(pg_log)
     expected = []

@@ -188,16 +188,13 @@ def test_after_a_failover_a_publication_for_all_tables_stops_no_relay(url: str, 
 
 
 @pytest.mark.slow
-def test_rows_of_a_dump_get_a_replica_identity_from_their_owner(url: str, role: str, rig_of: Rigs) -> None:
+def test_rows_of_a_dump_are_repaired_beside_a_publication_for_all_tables(url: str, role: str, rig_of: Rigs) -> None:
     execute(url, ELSEWHERE)
     stranger = rig_of(open_store(role))
     stranger.add("t", b"k", b"restored", xid="900000000000")
-    relay = stranger.start()
-    assert "alter table bothends.outbox_0 replica identity full" in str(relay.failure())
-    owner = rig_of(open_store(url))
-    publish_one(owner)
-    owner.until(owner.drained)
-    assert owner.bodies("t") == [b"restored", b"1"]
+    publish_one(stranger)
+    stranger.until(stranger.drained)
+    assert stranger.bodies("t") == [b"restored", b"1"]
 
 
 @pytest.mark.slow

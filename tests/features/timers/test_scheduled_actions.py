@@ -16,7 +16,6 @@ from bothends.admin.trace import trace
 from bothends.core.relay_rules import DELAYED, EVERY_LANE, OutboxLaneGroupCursor
 from bothends.engine.relay.records import FLAG
 from bothends.engine.repairs.audit import AuditActor
-from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.features.timers import scheduled, scheduled_actions
 from bothends.features.timers.scheduled import ScheduledEventFilter
 from bothends.stores import open_store
@@ -257,12 +256,6 @@ def test_beside_a_publication_a_cancel_has_the_identities_that_subscribers_need(
         anna.add()
         if not is_before_migration:
             owner.driver.execute(publish)
-            for child in range(3 * by_root):  # as a relay of an earlier release does after a restore
-                owner.driver.execute(f"alter table bothends.outbox_{child} replica identity full")
-            with pytest.raises(OperatorCommandRefused, match="a publication forbids") as refused:
-                anna.cancel()
-            assert anna.listed() == [("e", "in_outbox")]
-            owner.driver.execute(str(refused.value).partition("once: ")[2])
     assert anna.cancel() == "cancelled"
     full = {name for (name,) in anna.sql("select relname from pg_class where relreplident = 'f'")}
-    assert full == {"outbox_0", "outbox_1", "outbox_2", *["outbox"] * by_root}
+    assert full == {"outbox_0", "outbox_1", "outbox_2", "outbox"}

@@ -20,17 +20,6 @@ from bothends.stores.lost_events.resends import release_lease, try_lease
 from bothends.stores.steps import Steps
 
 
-def check_possible(survey: ErasureSearchResult) -> None:
-    """Raises OperatorCommandRefused if a PostgreSQL publication forbids deleting the outbox rows that the erasure must
-    remove."""
-    for database in {row.database for row in survey.rows if row.table == "outbox"}:
-        if statements := database.ask(database.store.erasure.needed_for_deletes()):
-            raise OperatorCommandRefused(
-                f"a publication forbids deleting rows from the outbox of {database.name}; let the tables' owner run this "
-                f"once: {'; '.join(statements)}"
-            )
-
-
 def erase(
     search: ErasureKeySearch, survey: ErasureSearchResult, actor: AuditActor
 ) -> tuple[list[UnhandledMessageToErase], ErasureSearchResult]:

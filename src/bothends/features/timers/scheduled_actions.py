@@ -65,8 +65,8 @@ class _WithdrawnDelayedEvent(NamedTuple):
 
 
 def cancel(database: AdminDatabase, seen: ScheduledEventRow, actor: AuditActor) -> ScheduledEventActionResult:
-    """Cancels a timer or a delayed event, provided that it is still as the operator saw it. Raises OperatorCommandRefused if a
-    publication or an open transaction prevents that."""
+    """Cancels a timer or a delayed event, provided that it is still as the operator saw it. Raises OperatorCommandRefused if an
+    open transaction prevents that."""
     store = database.store
     if seen.kind == "timer":
         return database.transact(lambda: _cancel_timer(store, seen, actor))
@@ -165,20 +165,8 @@ def _take(store: Store, seen: ScheduledEventRow) -> Steps[_WithdrawnDelayedEvent
     safe_until_s = entry.due_s - READ_S
     if (yield from scheduled_rows.now_s(admin)) + COMMIT_S >= safe_until_s:
         return _TOO_LATE
-    yield from _check_publications(store, entry)
     event = yield from scheduled_rows.withdraw(admin, entry)
     return NOT_SCHEDULED if event is None else _WithdrawnDelayedEvent(event, safe_until_s)
-
-
-def _check_publications(store: Store, entry: ScheduledEventRow) -> Steps[None]:
-    """Raises OperatorCommandRefused if a PostgreSQL publication forbids changing the event's outbox row. PostgreSQL itself
-    would accept some changes at which a subscriber then stops."""
-    statements = yield from store.erasure.needed_for_deletes()
-    if statements and (yield from scheduled_rows.is_in_outbox(store.admin, entry)):
-        raise OperatorCommandRefused(
-            "a publication forbids changes to the outbox, so nothing was done; let the tables' owner run this "
-            f"once: {'; '.join(statements)}"
-        )
 
 
 def _cancel_event(

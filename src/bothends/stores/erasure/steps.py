@@ -15,12 +15,6 @@ class ErasureSteps:
         yield from ()
         return set()
 
-    def needed_for_deletes(self) -> Steps[list[str]]:
-        """Returns the SQL that the tables' owner must run before outbox rows can be deleted or updated. Runs in or outside a
-        transaction."""
-        yield from ()
-        return []
-
     def overwrite_deleted(self) -> Steps[None]:
         """Makes this connection overwrite deleted data on disk, if the database can. Runs outside a transaction."""
         yield from ()

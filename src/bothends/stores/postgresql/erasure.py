@@ -1,11 +1,10 @@
-"""Determines on PostgreSQL which outbox rows are published, and whether single rows can be deleted."""
+"""Determines on PostgreSQL which outbox rows are published."""
 
 from collections.abc import Sequence
 
 from bothends.stores.erasure.steps import ErasureSteps
 from bothends.stores.postgresql.dialect import PostgresqlAdminSteps
 from bothends.stores.postgresql.identity import is_moved
-from bothends.stores.postgresql.moved_outbox import missing_identities
 from bothends.stores.postgresql.rotation import CURSORS
 from bothends.stores.steps import Steps
 
@@ -26,6 +25,3 @@ class PostgresqlErasure(ErasureSteps):
             seqs=self._texts.values(seqs),
         )
         return {seq for (seq,) in result.rows}
-
-    def needed_for_deletes(self) -> Steps[list[str]]:
-        return list((yield from missing_identities(self._texts)))

@@ -10,7 +10,6 @@ row has the ``xmin`` of the transaction that copied it, and arrives before the c
 from typing import NamedTuple
 
 from bothends.core.relay_rules import EVERY_LANE, MESSAGE_SEQ, signed
-from bothends.errors import ConfigError
 from bothends.stores.common.held import FIELDS
 from bothends.stores.postgresql import dialect
 from bothends.stores.postgresql.dialect import PostgresqlAdminSteps
@@ -118,8 +117,9 @@ def _renumber(texts: PostgresqlAdminSteps, copied: int) -> Steps[None]:
             from native where seq <= :last::bigint) numbered group by child""",
         last=result.rows[0][0],
     )
-    if result.rows:
-        yield from _allow_changes(texts)
+    # These rows were committed before any that is added meanwhile. So the trigger outbox_at_commit must not move them behind
+    # those, and is marked as queued already.
+    yield texts.sql("select set_config('bothends.ordered', :schema, true)", schema=texts.quoted)
     for child, places, numbers in result.rows:
         yield texts.change(
             f"""with moved as (
@@ -137,7 +137,6 @@ def _start_over(texts: PostgresqlAdminSteps) -> Steps[None]:
     """Deletes the published outbox rows, and resets all cursors to before the first remaining row. Rows whose transaction id
     lies in this server's future get the id of this transaction, or they would look uncommitted for years."""
     if (yield texts.sql("select exists (select from {s}.outbox)")).rows[0][0]:
-        yield from _allow_changes(texts)
         yield texts.change(
             f"with cursors as materialized ({CURSORS}) delete from {{s}}.outbox o using cursors c "
             "where c.lane = {s}.lane(o.key, o.seq) and o.seq <= c.hwm and pg_visible_in_snapshot(o.xid, c.snapshot)"
@@ -145,36 +144,3 @@ def _start_over(texts: PostgresqlAdminSteps) -> Steps[None]:
         yield texts.change(f"update {{s}}.outbox o set xid = pg_current_xact_id() where {_FUTURE}")
     query = "insert into {s}.relay_progress (relay, lanes, hwm, snapshot) values (0, :every::bigint, 0, pg_current_snapshot())"
     yield texts.change(query, every=signed(EVERY_LANE))
-
-
-def missing_identities(texts: PostgresqlAdminSteps) -> Steps[dict[str, bool]]:
-    """Returns the statements that give the outbox's tables a replica identity where they need one, each with whether this role
-    may run it. If a publication covers the outbox's updates or deletes, as one FOR ALL TABLES does, PostgreSQL refuses both
-    without a replica identity.
-
-    With ``publish_via_partition_root`` the parent table needs one too. Otherwise the change succeeds here, and stops each
-    subscriber.
-    """
-    lacking = yield texts.sql(
-        "select c.oid::regclass::text, pg_has_role(c.relowner, 'usage') from pg_class c where c.oid in ("
-        "select :outbox::text::regclass::oid union all select inhrelid from pg_inherits where inhparent = "
-        ":outbox::text::regclass) and c.relreplident in ('d', 'n') and exists (select from "
-        "pg_publication_tables t join pg_publication p using (pubname) where (p.pubupdate or p.pubdelete) and "
-        "t.schemaname = :schema and t.tablename in (c.relname, 'outbox')) order by 1",
-        outbox=texts.table("outbox"),
-        schema=texts.schema,
-    )
-    return {f"alter table {table} replica identity full": owns for table, owns in lacking.rows}
-
-
-def _allow_changes(texts: PostgresqlAdminSteps) -> Steps[None]:
-    """Gives the outbox's tables a replica identity if they need one for updates and deletes. Raises ConfigError if this role
-    may not."""
-    changes = yield from missing_identities(texts)
-    if not all(changes.values()):
-        raise ConfigError(
-            "the outbox was restored from another server, and a publication forbids the change that its rows need; run this "
-            f"as the tables' owner, and start the relay again: {'; '.join(changes)}"
-        )
-    for change in changes:
-        yield texts.change(change)

@@ -2,8 +2,7 @@
 
 The sequence decides which of three children gets a row. It reaches the outbox's next child after ``CHILD_ROWS`` events, or is
 moved there after a week. The previous child is kept, so that it still refuses duplicates of its ids, until its oldest row may
-be two weeks old. Relays never delete single rows: these have no replica identity, so a publication of all tables would refuse
-that.
+be two weeks old.
 """
 
 from typing import NamedTuple

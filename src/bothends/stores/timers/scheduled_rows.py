@@ -242,11 +242,6 @@ class ScheduledEventAuditEntry(NamedTuple):
     source: str
 
 
-def is_in_outbox(admin: AdminSteps, entry: ScheduledEventRow) -> Steps[bool]:
-    """Returns whether the outbox still has the event's row, which ``withdraw`` then updates."""
-    return bool((yield admin.sql(f"select 1 from {{s}}.outbox where {_ONE}", seq=entry.seq, id=entry.id)).rows)
-
-
 def withdraw(admin: AdminSteps, entry: ScheduledEventRow) -> Steps[Withdrawn | None]:
     """Takes a delayed event off the schedule, so that no relay reads it as due after the commit. Returns its columns, or None
     if it no longer exists. Runs in the caller's transaction.

@@ -112,7 +112,6 @@ class ErasureConformance(StoreConformanceBase):
         erasure = work.store.erasure
         relay = relays()
         self.add(work, added("erased"), added("next"))
-        assert work.do(erasure.needed_for_deletes()) == []
         work.do(erasure.overwrite_deleted())
         with work.transaction():
             work.connection.execute(work.store.admin.change("delete from {s}.outbox where id = 'erased'"))

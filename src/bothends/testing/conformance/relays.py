@@ -100,6 +100,16 @@ class OutboxReadConformance(StoreConformanceBase):
         self.add(work, added("last"))
         assert relay.publish(50) == [*(f"e{n:03}" for n in range(130)), "last"]
 
+    @concerns(many_writers=True)
+    def test_events_of_one_key_come_in_the_order_of_their_commits(self, work: Work, workers: Workers, relays: Relays) -> None:
+        """Fails: if two requests add their events and then update the same row, consumers end with the older value."""
+        late = workers()
+        late.connection.begin()
+        late.do(late.store.outbox.add([added("second"), added("third")]))
+        self.add(work, added("first"))
+        late.connection.commit()
+        assert relays().publish() == ["first", "second", "third"]
+
     @pytest.mark.parametrize("seed", range(3))
     def test_random_interleavings_lose_repeat_and_reorder_nothing(self, workers: Workers, relays: Relays, seed: int) -> None:
         """Fails: there is an order of commits, rollbacks, pages and restarts in which the store loses, repeats or reorders

@@ -14,6 +14,7 @@ from struct import Struct
 from struct import error as StructError
 from typing import Any, NamedTuple
 
+from bothends.core.lanes import lane
 from bothends.core.relay_rules import BODY_MAX, DELAYED, MESSAGE_SEQ, PAGE_BYTES, TOO_LARGE, UNREADABLE, OutboxCursor
 from bothends.stores.postgresql.wal.messages import unpack
 
@@ -39,6 +40,8 @@ HEADER = 25
 Row = tuple[Any, ...]
 
 _NULL, _BINARY = ord("n"), ord("b")
+_SEEN_MAX = 100_000
+"""The most events of one transaction that are remembered. A later one is published twice if it was moved."""
 _RELATION_AT = HEADER + 1
 _ID = _RELATION_AT + 38
 """Where the id begins: behind the relation, 'N', the number of columns, seq and xid with their lengths, and the id's own
@@ -55,7 +58,7 @@ _LONG = Struct(">q").unpack_from
 
 
 class LogUnreadable(Exception):
-    """Raised when the replication stream has another format than this package reads. The text says what is wrong."""
+    """Raised when this package cannot read on in the replication stream, as when it has another format. The text says why."""
 
 
 @lru_cache(256)
@@ -173,6 +176,9 @@ class PgOutputDecoder:
     A marker is a message that the relay writes to the log to tie a cursor to a log position. ``markers`` has the cursor of each
     marker that was sent and has not come back, by the marker's text. Until the first one comes back, ``covers`` is called for
     each row to skip those that are published already.
+
+    An event that was moved at COMMIT (ADR 88) is in its transaction twice: first with the number that ``add`` gave it, and then
+    with the one that it has in the table. The second insert is dropped.
     """
 
     def __init__(self, prefix: str, *, messages: bool, covers: Covers | None) -> None:
@@ -184,6 +190,10 @@ class PgOutputDecoder:
         self._row: Callable[[bytes], Row | None] | None = None
         """Decodes inserts of the outbox. Set once the stream has described that table."""
         self._began = b""
+        self._seen: set[tuple[bytes, str]] = set()
+        """The id and source of the current transaction's events that may come a second time."""
+        self._covered_lanes: set[int] = set()
+        """The lanes in which the cursor has covered an event of the current transaction."""
         self.position = 0
         """The end of the last transaction, or a later position from a keepalive."""
         self.reply = False
@@ -197,7 +207,8 @@ class PgOutputDecoder:
         cursor: OutboxCursor | None = None
         consumed = False
         size = 0
-        decode, covers, append = self._row, self.covers, rows.append  # local names, since the loop runs for every event
+        # Local names, since the loop runs for every event.
+        decode, covers, append, seen = self._row, self.covers, rows.append, self._seen
         while len(rows) < limit and size < PAGE_BYTES:
             count, view = receive(1)
             if count <= 0:
@@ -215,17 +226,24 @@ class PgOutputDecoder:
                 if kind == _INSERT:
                     size += count
                     row = decode(data) if decode is not None else None
-                    if row is None or (covers is not None and covers(row[1], row[0], row[7])):
+                    if row is None or (covers is not None and self._was_polled(row, covers)):
                         continue
+                    due = row[14]
+                    if due is None and row[7] is not None:
+                        if (name := row[3:5]) in seen:
+                            continue
+                        if len(seen) < _SEEN_MAX:
+                            seen.add(name)
                     if count > BODY_MAX and len(row[8] or b"") > BODY_MAX:
                         append((*row[:2], TOO_LARGE, *row[3:]))
                         continue
-                    due = row[14]
                     if due is not None and due > _LONG(self._began, HEADER + 9)[0]:
                         row = (*row[:2], DELAYED, *row[3:])
                     append(row)
                 elif kind == _BEGIN:
                     self._began = data
+                    seen.clear()
+                    self._covered_lanes.clear()
                 elif kind == _COMMIT:
                     self.position = _LONG(data, HEADER + 10)[0]
                 elif kind == _MESSAGE:
@@ -240,6 +258,17 @@ class PgOutputDecoder:
                 self.position = max(self.position, _LONG(data, 1)[0])
         moved = self.position if self.position > before else 0
         return WalEventPage(rows, moved, cursor)
+
+    def _was_polled(self, row: Row, covers: Covers) -> bool:
+        """Returns whether polling has published the row. Raises LogUnreadable if the cursor lies between two events of one
+        transaction and lane: if these were moved, polling has not seen the first either, and the second would overtake it."""
+        is_covered = covers(row[1], row[0], row[7])
+        if row[7] is not None and row[14] is None:
+            if is_covered:
+                self._covered_lanes.add(lane(row[7]))
+            elif self._covered_lanes and lane(row[7]) in self._covered_lanes:
+                raise LogUnreadable("polling has stopped within a transaction, and must catch up first")
+        return is_covered
 
     def _message(self, data: bytes, rows: list[Row]) -> OutboxCursor | None:
         """Handles a logical decoding message: returns the cursor if it is one of the relay's markers, or appends its events to

@@ -1,0 +1,1 @@
+-- Changes only PostgreSQL. Both databases count the same versions.
