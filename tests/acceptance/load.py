@@ -1,6 +1,6 @@
 """Load: one writer process. State and event commit together; ``written`` is the truth that the audit compares with.
 
-python -m tests.acceptance.load --writer 0 [--count N] [--rate R] [--backlog N] [--keys K] [--strict] [--note TEXT]
+python -m tests.acceptance.load --writer 0 [--count N] [--rate R] [--backlog N] [--keys K] [--strict] [--add-first]
 """
 
 from __future__ import annotations
@@ -29,13 +29,16 @@ def write_one(c: psycopg.Connection[Any], key: str, note: str, strict: bool, rol
     end(c, roll_back)
 
 
-def change(c: psycopg.Connection[Any], key: str, note: str, strict: bool, topic: str | None = None) -> None:
-    """State first and then ``add``, under the row's lock; with ``strict`` the other way round."""
-    if strict:
-        id = service.outbox.add(c, MovedStrictly(key, note), topic=topic)
+def change(
+    c: psycopg.Connection[Any], key: str, note: str, strict: bool, topic: str | None = None, *, add_first: bool = False
+) -> None:
+    """State first and then ``add``, under the row's lock; with ``strict`` or ``add_first`` the other way round."""
+    happened = (MovedStrictly if strict else Moved)(key, note)
+    if strict or add_first:
+        id = service.outbox.add(c, happened, topic=topic)
     c.execute("update state set version = version + 1 where key = %s", (key,))
-    if not strict:
-        id = service.outbox.add(c, Moved(key, note), topic=topic)
+    if not (strict or add_first):
+        id = service.outbox.add(c, happened, topic=topic)
     c.execute("insert into written (event_id, key, version) select %s, key, version from state where key = %s", (id, key))
 
 
@@ -61,6 +64,7 @@ def main() -> int:
     parser.add_argument("--rate", type=float, default=0, help="per second; 0: as fast as it goes")
     parser.add_argument("--keys", type=int, default=64)
     parser.add_argument("--strict", action="store_true")
+    parser.add_argument("--add-first", action="store_true")
     parser.add_argument("--note", default="")
     parser.add_argument("--backlog", type=int, default=0, help="write only while so few wait; 0: always")
     parser.add_argument("--together", type=int, default=1, help="changes in one transaction, in a pipeline")
@@ -98,7 +102,7 @@ def write(
         # In one order, so that two writers never wait for each other.
         with connection.pipeline() if options.together > 1 else nullcontext():
             for key in sorted(rng.sample(range(options.keys), options.together)):
-                change(connection, f"k{key}", options.note, options.strict)
+                change(connection, f"k{key}", options.note, options.strict, add_first=options.add_first)
             end(connection, roll_back=rng.random() < 0.02)
         if options.linger and rng.random() < 0.02:
             time.sleep(rng.random() * options.linger)

@@ -10,6 +10,7 @@ KINDS = {
     "false_lag": "`status` shows a lag of more records than were ever published",
     "no_cure": "a printed command succeeds again and again, and its finding stays",
     "early": "a delayed event or a timer is published before its time",
+    "overtaken": "an event is published before one of its key that was committed earlier",
     "over_limit": "a handler has run more often than its limit allows",
     "starved": "a key that has had no run waits for a limit of which it has its own share",
     "stranded": "messages still wait for a system that has come back, or have become dead letters",

@@ -87,6 +87,7 @@ class History:
                     look = repairs.repair(world)
                 look.check_nothing_is_hidden()
                 oracle.check_nothing_is_early(world)
+                oracle.check_commit_order(world)
                 payment_oracle.check_payments(world)
                 trip_oracle.check_trips(world)
                 world.note(f"effects: {' '.join(sorted(label for label, _ in world.effects()))}")

@@ -16,8 +16,12 @@ class Event:
     type: str
     due_s: float
     key: str = KEYS[0]
+    is_ordered: bool = False
+    """Whether it has a place in the order of its key. Delayed events and timers have none."""
     published_s: float | None = None
     """When the broker first confirmed it."""
+    record: int = 0
+    """How many records the broker had confirmed then."""
     is_kept: bool = False
     """Whether the producer had ``outbox_keep`` then."""
     is_lost: bool = False
@@ -38,7 +42,7 @@ class Ledger:
 
     def __init__(self):
         self.events = {}
-        """By id."""
+        """By id, in the order of their commits."""
         self.given_up = {}
         """The excuse of each effect that need not happen."""
         self.repeats = Counter()
@@ -81,7 +85,7 @@ class Ledger:
             return
         event = self.event_of(record)
         if event.published_s is None:
-            event.published_s, event.is_kept = time.time(), self.keeps
+            event.published_s, event.record, event.is_kept = time.time(), self.records, self.keeps
         copy = resent.find(record.headers)
         if copy is not None and copy.resend == resent.RESTORE:  # the page that kept it is not in the backup
             event.has_waited_in_a_backup, event.is_kept = True, self.keeps
@@ -92,7 +96,7 @@ class Ledger:
             self._lose_messages_of_trips()
         if record.topic == trips.STARTS:
             trip = self.trips[record.key.decode()]
-            trip.start = trip.start or Event(trip.key, "wanted", 0, trip.key, time.time(), self.keeps)
+            trip.start = trip.start or Event(trip.key, "wanted", 0, trip.key, published_s=time.time(), is_kept=self.keeps)
         elif record.topic == trips.COMMANDS:
             label = record.key.decode()
             self.trip_of(label).sent.add(label)

@@ -119,6 +119,15 @@ def a_moved_timer_fires_at_once(world):
     TimerSteps.set = lambda self, name, row, times: plain(self, name, row, times._replace(latest=RelativeOrAbsoluteTime(0)))
 
 
+def an_event_is_published_last(world):
+    world.stop(workers=False)
+    first = len(world.ledger.events)
+    world.traffic()
+    id = list(world.ledger.events)[first]
+    world.sql("shop", f"update bothends_outbox set seq = (select max(seq) + 1 from bothends_outbox) where id = '{id}'")
+    world.start()
+
+
 def a_cancelled_timer_fires(world):
     TimerSteps.cancel = _answering(True)
 
@@ -175,6 +184,7 @@ MISTAKES = {
     a_line_stands_still: "hidden",
     an_outage_never_ends: "stranded",
     a_moved_timer_fires_at_once: "early",
+    an_event_is_published_last: "overtaken",
     a_cancelled_timer_fires: "crash",
     a_cancelled_event_is_published: "doubled",
     a_hastened_event_waits: "green",

@@ -33,6 +33,17 @@ def check_nothing_is_early(world):
     _refuse("early", [(label, "publish") for label in early])
 
 
+def check_commit_order(world):
+    """P4, as far as the relay is concerned: the first copies of a key's events reach the broker in the order of commits."""
+    latest, overtaking = {}, []
+    for event in world.ledger.published():
+        if event.is_ordered:
+            if event.record < latest.get((event.topic, event.key), 0):
+                overtaking.append((event.label, "publish"))
+            latest[event.topic, event.key] = event.record
+    _refuse("overtaken", overtaking)
+
+
 def check_shares(world, consumer, keys):
     """``keys`` are new, and each has a limit of one run a day. An outage puts keys into a line of its own."""
     _refuse("over_limit", [(key, consumer) for key in keys if world.runs[consumer, key] > 1])

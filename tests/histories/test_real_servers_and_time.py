@@ -22,6 +22,8 @@ def test_real_threads_in_real_time_have_the_effects_of_the_simulation(history):
 
 
 @pytest.mark.needs("postgresql")
-@pytest.mark.parametrize("history", ["one-database ten_days promote", "three-databases pause move_to_another_cluster"])
+@pytest.mark.parametrize(
+    "history", ["one-database ten_days overlapping_requests promote", "three-databases pause move_to_another_cluster"]
+)
 def test_a_history_on_postgresql_has_no_fault(history):
     assert output_of("tests.histories", "replay", *history.split()).endswith("no fault\n")

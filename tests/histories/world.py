@@ -125,7 +125,7 @@ class World:
                 connection.execute(Sql(f"insert into orders values ('{label}')"))
                 happened = CLASS_OF[type_](keys[number % len(keys)], label)
                 id = self._code.shop.outbox.add(connection.driver, happened, delay=delay)
-                self.ledger.events[str(id)] = Event(label, type_, time.time() + delay_s, happened.key)
+                self.ledger.events[str(id)] = Event(label, type_, time.time() + delay_s, happened.key, is_ordered=not delay)
                 if failure is not None:
                     self.failures[label] = failure
             connection.commit()

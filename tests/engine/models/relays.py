@@ -39,9 +39,8 @@ class Event:
     number: int
     topic: str
     key: str
-    added_at: int
-    transaction: int
     committed_at: int | None = None
+    """Its place in the order of commits, and within a transaction in the order of ``add``."""
     due_s: float | None = None
     exempt: bool = False
     """An operator let its key go on without it, or it was passed over."""
@@ -52,7 +51,6 @@ class Producer:
     """One open transaction."""
 
     connection: Any
-    number: int
     events: list[Event] = field(default_factory=list)
 
 
@@ -112,7 +110,7 @@ class Relays(Several):
     def open_transaction(self) -> None:
         connection = self.ground.connect()
         connection.begin()
-        self.producers.append(Producer(connection, self._now()))
+        self.producers.append(Producer(connection))
 
     @precondition(lambda self: len(self.events) < EVENTS_MAX and (self.producers or self.nobody_writes))
     @rule(
@@ -130,7 +128,7 @@ class Relays(Several):
         producer = self.producers[which % len(self.producers)]
         for _ in range(count):
             number = len(self.events) + 1
-            made = Event(number, TOPICS[topic % 2], key, self._now(), producer.number)
+            made = Event(number, TOPICS[topic % 2], key)
             delay = None
             if delay_s is not None:
                 delay, made.due_s = timedelta(seconds=delay_s), self.simulation.clock.now_s() + delay_s
@@ -295,17 +293,29 @@ class Relays(Several):
 
 
 def precedes(one: Event, other: Event) -> bool:
-    """Whether ``one`` takes effect first (P4): it was committed before the other was added, or added before it in one
-    transaction. A delayed event has no place in the order."""
+    """Whether ``one`` takes effect first (P4): it was committed before the other, or added before it in one transaction. A
+    delayed event has no place in the order."""
     if one is other or one.committed_at is None or one.due_s is not None or other.due_s is not None:
         return False
-    return one.committed_at < other.added_at or (one.transaction == other.transaction and one.added_at < other.added_at)
+    return other.committed_at is None or one.committed_at < other.committed_at
 
 
 class RelaysOnPostgresql(Relays):
     """Several producers at a time, whose transactions commit late, and tables that are emptied when they are done with."""
 
     ground_class = PostgresqlGround
+
+    @precondition(lambda self: len(self.events) < EVENTS_MAX and len(self.producers) < self.ground.writers_max - 1)
+    @rule(key=keys, topic=st.integers(0, 9), after=afters)
+    def overtake(self, key: str, topic: int, after: After) -> None:
+        """Of two transactions with events of one key, the one that has added first commits last."""
+        slow = len(self.producers)
+        for which in (slow, slow + 1):
+            self.open_transaction()
+            self.add(which, key, topic, 1, None)
+        self.commit(slow + 1)
+        self.commit(slow)
+        self.after(after)
 
     @rule(after=afters)
     def the_sequence_comes_to_the_next_table(self, after: After) -> None:

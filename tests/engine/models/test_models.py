@@ -12,6 +12,7 @@ from tests.engine.models.lending import Loans
 from tests.engine.models.relays import Relays, RelaysOnPostgresql
 from tests.engine.models.resends import Resends
 from tests.engine.models.running import settings_for
+from tests.engine.models.several import After
 from tests.engine.models.workers import HungHandler, LostAnswers, Workers
 
 
@@ -64,3 +65,14 @@ def test_several_relays_keep_them_on_postgresql(postgresql_url: str) -> None:
     with fresh_database(postgresql_url) as url:
         PostgresqlGround.url = url
         run_state_machine_as_test(RelaysOnPostgresql, settings=settings_for(5, steps=30))
+
+
+@pytest.mark.slow
+def test_the_model_notices_events_that_stay_in_the_order_of_add(pg_database: str) -> None:
+    PostgresqlGround.url = pg_database
+    model = RelaysOnPostgresql()
+    model.begin(seed=0, then="hold", batch=16, relays=1, events=[])
+    model.ground.own.driver.execute("alter table bothends.outbox disable trigger outbox_at_commit")
+    model.overtake("k1", 0, After([], 0.0, 0, 1))
+    with pytest.raises(AssertionError, match="was published before"):
+        model.teardown()

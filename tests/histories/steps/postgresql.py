@@ -1,7 +1,32 @@
-"""What only PostgreSQL has. After each of these steps, the offsets of its topics leap."""
+"""What only PostgreSQL has. After each of these steps but the first, the offsets of its topics leap."""
 
+import sys
+import time
+from contextlib import closing
+
+from bothends.stores import open_store
+from bothends.stores.steps import Sql
+from tests.histories.application import CLASS_OF, KEYS, MODULE
+from tests.histories.ledger import Event
 from tests.histories.steps.servers import restore
 from tests.histories.steps.step import step
+
+
+@step(needs_postgresql=True)
+def overlapping_requests(world):
+    """A request adds an event of each key, and commits only after another request has committed its own."""
+    outbox, added = sys.modules[MODULE].shop.outbox, {}
+    with closing(open_store(world.ground.urls["shop"]).connect()) as slow:
+        slow.begin()
+        for key in KEYS:
+            label = f"placed-slowly-{len(world.ledger.events)}-{key}"
+            id = outbox.add(slow.driver, CLASS_OF["placed"](key, label))
+            slow.execute(Sql(f"insert into orders values ('{label}')"))
+            added[str(id)] = Event(label, "placed", time.time(), key, is_ordered=True)
+        world.traffic()
+        slow.commit()
+    world.ledger.events |= added
+    world.note("a request that began before them commits")
 
 
 @step(needs_postgresql=True)
