@@ -1,7 +1,6 @@
 """Payments: charges an outside gateway once for each order, and gives the money back when the saga says so."""
 
 import os
-from datetime import timedelta
 
 import httpx
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
@@ -9,8 +8,6 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sess
 from bothends import Context, Retry, Service
 
 from .events import AuthorizeCard, CardDecided, Charge, PaymentConfirmed, PaymentDeclined, PaymentRefunded, Refund
-
-KEY_LIFETIME = timedelta(hours=23)  # the gateway forgets an idempotency key after a day
 
 GATEWAY = os.environ.get("GATEWAY_URL", "http://localhost:8001")
 CARD_LIMIT = 5000  # cents
@@ -48,9 +45,7 @@ def charge(request: Charge, ctx: Context[Session]) -> None:
             return ""  # a declined card is an answer, and no failure
 
     # The gateway honours the key, so after a crash the call may be repeated while the gateway still knows it.
-    receipt = ctx.once(
-        "charge", call, key=f"charge-{request.order_id}", result=str, if_unknown="repeat", repeat_within=KEY_LIFETIME
-    )
+    receipt = ctx.once("charge", call, key=f"charge-{request.order_id}", result=str, if_unknown="repeat")
     session = ctx.begin()
     if not receipt:
         ctx.reply(PaymentDeclined(request.order_id))
@@ -69,9 +64,7 @@ def refund(request: Refund, ctx: Context[Session]) -> None:
     def call(key: str) -> str:
         return post("/refunds", key, cents)
 
-    receipt = ctx.once(
-        "refund", call, key=f"refund-{request.order_id}", result=str, if_unknown="repeat", repeat_within=KEY_LIFETIME
-    )
+    receipt = ctx.once("refund", call, key=f"refund-{request.order_id}", result=str, if_unknown="repeat")
     session = ctx.begin()
     session.get_one(Payment, request.order_id).refund = receipt
     ctx.emit(PaymentRefunded(request.order_id, cents))

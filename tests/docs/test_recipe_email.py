@@ -44,7 +44,7 @@ def server(stopped_server):
 @pytest.fixture
 def page(stopped_server, tmp_path, request):
     if getattr(request, "param", None) == "without if_unknown":
-        edit(tmp_path / "mailer.py", ', if_unknown="repeat"', "")
+        edit(tmp_path / "mailer.py", 'if_unknown="repeat", repeat_within="forever",', "")
     with importing(tmp_path) as load:
         yield load("mailer")
 
@@ -92,7 +92,7 @@ def test_a_4xx_reply_to_the_sender_is_a_deferral_and_no_outage(server, h, send):
 
 
 def test_a_failed_write_after_the_mail_does_not_send_it_again(server, tmp_path):
-    call = 'if_unknown="repeat")\n'
+    call = 'repeat_within="forever",\n        )\n'
     edit(tmp_path / "mailer.py", call, f'{call}    ctx.begin().execute("update no_such_table set mailed = true")\n')
     with importing(tmp_path) as load, Harness((page := load("mailer")).mailer, servers=[server.address]) as h:
         add(h, page.mailer, page.MailRequested(ANN, "Hello", "Hello"))

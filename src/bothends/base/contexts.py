@@ -107,17 +107,16 @@ class HandlerContextBackend(Protocol):
         result: type[Any],
         key: str | None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], Any],
-        repeat_within: timedelta | None,
+        repeat_within: timedelta | Literal["forever"] | None,
     ) -> Any: ...
 
 
 def _check_repeat_within(name: str, if_unknown: object, repeat_within: object) -> None:
-    if repeat_within is not None and not (
-        if_unknown == "repeat" and isinstance(repeat_within, timedelta) and repeat_within > timedelta(0)
-    ):
+    is_bound = repeat_within == "forever" or (isinstance(repeat_within, timedelta) and repeat_within > timedelta(0))
+    if repeat_within is not None and not (if_unknown == "repeat" and is_bound):
         raise EffectNotAllowed(
-            f"ctx.once({name!r}) got repeat_within={repeat_within!r}; no call was made: pass a positive timedelta, together "
-            'with if_unknown="repeat"'
+            f"ctx.once({name!r}) got repeat_within={repeat_within!r}; no call was made: pass a positive timedelta or "
+            '"forever", together with if_unknown="repeat"'
         )
 
 
@@ -215,7 +214,7 @@ class Context[D = Any](_MessageContextBase[D]):
         result: type[R],
         key: str | None = None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], R | NotDone] = "hold",
-        repeat_within: timedelta | None = None,
+        repeat_within: timedelta | Literal["forever"] | None = None,
     ) -> R:
         """Calls an external system and stores the result, so that later attempts return that result instead of calling again.
 
@@ -229,11 +228,13 @@ class Context[D = Any](_MessageContextBase[D]):
                 into a dead letter, so that you can decide. ``"repeat"`` calls again with the same key. You can also pass a
                 function that queries the external system and returns the result or ``NOT_DONE``.
             repeat_within: With ``"repeat"``, how long after the first call a repeat is safe, because the external system still
-                knows the idempotency key. After that time, an unknown outcome is treated as with ``"hold"``.
+                knows the idempotency key. After that time, an unknown outcome is treated as with ``"hold"``. The default is 23
+                hours. Pass ``"forever"`` if a repeat is harmless at any time.
 
         Raises:
             EffectNotAllowed: If the handler lacks ``effects=True``, has already called ``begin``, or has already used ``name``
-                in this attempt, or if ``repeat_within`` is not a positive ``timedelta`` or is given without ``"repeat"``.
+                in this attempt, or if ``repeat_within`` is neither a positive ``timedelta`` nor ``"forever"``, or is given
+                without ``"repeat"``.
         """
         _check_repeat_within(name, if_unknown, repeat_within)
         value: R = self._scope.once(name, call, result=result, key=key, if_unknown=if_unknown, repeat_within=repeat_within)
@@ -265,7 +266,7 @@ class AsyncContext[D = Any](_MessageContextBase[D]):
         result: type[R],
         key: str | None = None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], Awaitable[R | NotDone]] = "hold",
-        repeat_within: timedelta | None = None,
+        repeat_within: timedelta | Literal["forever"] | None = None,
     ) -> R:
         """Calls an external system at most once, with the parameters of ``Context.once``. ``call`` is awaited, and so is a
         function passed as ``if_unknown``."""

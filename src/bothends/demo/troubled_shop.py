@@ -2,7 +2,6 @@
 
 import sqlite3
 from dataclasses import dataclass
-from datetime import timedelta
 from pathlib import Path
 
 from bothends import BatchContext, Context, NotSent, Permanent, Retry, Service, event
@@ -61,13 +60,7 @@ class ProductViewed:
 def take_payment(order: OrderPlaced, ctx: Context[sqlite3.Connection]) -> None:
     if order.card == "test-card":
         raise Permanent("a load test placed this order, so it cannot be paid; discard it", reason="test_order")
-    charge = ctx.once(
-        "charge",
-        lambda key: charge_card(order, key, ctx.attempt),
-        result=str,
-        if_unknown="repeat",
-        repeat_within=timedelta(hours=23),
-    )
+    charge = ctx.once("charge", lambda key: charge_card(order, key, ctx.attempt), result=str, if_unknown="repeat")
     ctx.begin().execute("insert into payments values (?, ?)", [order.order_id, charge])
     ctx.emit(OrderPaid(order.order_id, order.email, order.cents))
 

@@ -189,7 +189,7 @@ class _HandlerContextRecorder:
         result: type[Any],
         key: str | None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], Any],
-        repeat_within: timedelta | None,
+        repeat_within: timedelta | Literal["forever"] | None,
     ) -> Any:
         planned = self._plan(name, result)
         idempotency_key = self._key(name, key)
@@ -288,7 +288,7 @@ class _AsyncContextRecorder(_HandlerContextRecorder):
         result: type[Any],
         key: str | None,
         if_unknown: Literal["hold", "repeat"] | Callable[[str], Any],
-        repeat_within: timedelta | None,
+        repeat_within: timedelta | Literal["forever"] | None,
     ) -> Any:
         planned = self._plan(name, result)
         idempotency_key = self._key(name, key)

@@ -171,7 +171,7 @@ def test_a_handler_decides_only_by_catching_an_unknown_outcome_and_may_decide_ag
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("options", "calls"), [({}, 0), ({"if_unknown": "repeat"}, 1), ({"if_unknown": "repeat", "repeat_within": DAY}, 0)]
+    ("options", "calls"), [({}, 0), ({"if_unknown": "repeat"}, 0), ({"if_unknown": "repeat", "repeat_within": "forever"}, 1)]
 )
 def test_a_renamed_call_is_made_only_if_any_repeat_is_harmless(shop, options, calls):
     leave_open_call(shop)
@@ -233,6 +233,37 @@ def test_a_call_is_repeated_only_within_its_bound(shop, hours, calls, ending):
         assert (len(provider.keys), shop.ending()) == (2, HANDLED)
 
 
+@pytest.mark.parametrize(
+    ("bound", "hours", "ending"),
+    [
+        (None, 23.1, HELD),
+        pytest.param(None, 22.9, HANDLED, marks=pytest.mark.slow),
+        pytest.param("forever", 9_000, HANDLED, marks=pytest.mark.slow),
+    ],
+)
+def test_the_code_that_retries_sets_the_bound_and_its_default_is_23_hours(shop, bound, hours, ending):
+    provider = Provider(TimeoutError(), "receipt")
+    shop.declare(charging(shop, provider, "repeat", repeat_within=7 * DAY))
+    shop.deliver()
+    shop.declare(charging(shop, provider, "repeat", **({"repeat_within": bound} if bound else {})))
+    shop.retry(after_s=hours * 3600)
+    assert (len(provider.keys), shop.ending()) == (1 if ending == HELD else 2, ending)
+    assert all("repeat_within (23 h) has passed" in error for (error,) in shop.desk.rows("error", "dead_letters"))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_lookup", [False, True])
+def test_an_operators_repeat_is_bounded_whatever_the_policy(shop, has_lookup):
+    provider = Provider(TimeoutError(), NotSent("down"), "second receipt")
+    script = charging(shop, provider, Provider("receipt") if has_lookup else "hold")
+    shop.declare(script, attempts=1)
+    shop.deliver()
+    shop.declare(script)
+    redriven(shop, "charge=repeat")
+    shop.retry(after_s=25 * 3600)
+    assert (len(provider.keys), shop.ending()) == (2, HANDLED if has_lookup else HELD)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("first", "ending"), [(NotSent("down"), HANDLED), (TimeoutError(), HELD)])
 def test_the_bound_counts_from_the_first_call_that_may_have_been_sent(shop, first, ending):
@@ -242,7 +273,9 @@ def test_the_bound_counts_from_the_first_call_that_may_have_been_sent(shop, firs
     assert shop.ending() == ending
 
 
-@pytest.mark.parametrize(("if_unknown", "bound"), [("hold", DAY), ("repeat", 3600), ("repeat", timedelta(0))])
+@pytest.mark.parametrize(
+    ("if_unknown", "bound"), [("hold", DAY), ("hold", "forever"), ("repeat", 3600), ("repeat", "23h"), ("repeat", timedelta(0))]
+)
 def test_a_wrong_bound_is_refused_before_the_call(shop, if_unknown, bound):
     provider = Provider("receipt")
     shop.declare(charging(shop, provider, if_unknown, repeat_within=bound), attempts=1)

@@ -41,6 +41,9 @@ NAME_MAX = 100
 KEY_MAX = 255
 RESULT_MAX = 900_000
 """Most bytes of a stored result."""
+_REPEAT_WITHIN = timedelta(hours=23)
+"""The default of ``repeat_within``, which also bounds the repeat that an operator has allowed. Many providers forget an
+idempotency key after 24 hours."""
 _WAIT_S = 0.1
 _KEY_NAMESPACE = uuid.UUID("5f0c9d4e-6c2b-5d0e-9d52-3c8a1c1f7b11")
 
@@ -141,7 +144,7 @@ class OnceCallExecutor:
         result: type[Any],
         key: str | None,
         if_unknown: IfUnknown,
-        repeat_within: timedelta | None = None,
+        repeat_within: timedelta | Literal["forever"] | None = None,
         refusal: Callable[[], Exception | None] = lambda: None,
         add_again: Callable[[CallOutputs], None] = lambda outputs: None,
         is_concurrent: bool = False,
@@ -160,7 +163,7 @@ class OnceCallExecutor:
             key if key is not None else effect_key(self.consumer_name, self.source, self.message_id, name),
             result,
             if_unknown,
-            math.inf if repeat_within is None else repeat_within.total_seconds(),
+            math.inf if repeat_within == "forever" else (repeat_within or _REPEAT_WITHIN).total_seconds(),
             CallOutputs(),
             is_concurrent,
         )
@@ -201,7 +204,7 @@ class OnceCallExecutor:
         if (own := self.calls.open.get(attempt.effect.name)) is not None:
             own.policy = attempt.policy if own.key == attempt.key else None
         elif (
-            (attempt.policy != "repeat" or attempt.repeat_within_s < math.inf)
+            attempt.repeat_within_s < math.inf
             and self.calls.find_unreached() is not None
             and (yield from self.steps.read(attempt.effect, worker=self.worker, lease_s=self.lease_s)) is None
         ):
@@ -256,7 +259,7 @@ class OnceCallExecutor:
                 state = OutsideCallStatus.UNKNOWN
             # A call that has returned is never repeated, but a lookup function may still supply a result that can be stored.
             has_returned = state is OutsideCallStatus.UNKNOWN and (row.error or "").startswith(UNFIT)
-            must_hold = is_too_late or (has_returned and attempt.policy == "repeat")
+            must_hold = (is_too_late or has_returned) and attempt.policy == "repeat"
             move = next_move(state, leased=row.leased, if_unknown="hold" if must_hold else attempt.policy)
             if move is OutsideCallNextAction.RETURN:
                 result = _require_stored_result(row, effect.name)
@@ -300,7 +303,10 @@ class OnceCallExecutor:
         open_call.policy = "hold"
         error = open_call.as_error()
         if attempt.policy == "repeat" and not (row.error or "").startswith(UNFIT):
-            error = OutcomeUnknown(f"{error}. The call was not repeated, because repeat_within has passed")
+            error = OutcomeUnknown(
+                f"{error}. The call was not repeated, because repeat_within ({attempt.repeat_within_s / 3600:g} h) has passed; "
+                'if a repeat is harmless at any time, pass repeat_within="forever"'
+            )
         raise error
 
     def _wait_for_other_worker(self, effect: ExternalCallPrimaryKey, leased: ExternalCallRow) -> _Script:
