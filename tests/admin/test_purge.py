@@ -6,10 +6,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from bothends import Service
 from bothends.admin import purge as module
 from bothends.admin.purge import PurgeStatistics, purge_history, purge_inbox
+from bothends.base.config.resolving import resolve
 from bothends.engine.repairs.inbox_retention import inbox_cutoff_s
 from bothends.stores import Store
+from bothends.stores.operations.purge_rows import ServiceRetentionPeriods
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S
 
@@ -165,9 +168,43 @@ def test_closed_letters_go_and_their_inbox_rows_stay(shelf: Shelf) -> None:
     assert shelf.inbox_state("m2") == "p"
 
 
+def purge_service(shelf: Shelf, keeps: dict[str, float | None], history_s: float = 90 * DAY_S) -> None:
+    retentions = [ServiceRetentionPeriods("inventory", "inventory", history_s, DAY_S)]
+    settings = resolve(Service("inventory"), {})
+    module.purge(shelf.connection, shelf.admin, keeps, settings, retentions=retentions, purged=PurgeStatistics())
+
+
+@pytest.mark.parametrize(
+    ("keeps", "change", "left"),
+    [
+        ({"inventory.stock": 7 * DAY_S}, None, [80]),
+        ({"inventory.stock": 150 * DAY_S}, None, [80, 100]),
+        ({"inventory.stock": None}, None, [80, 100, 200]),
+        ({}, None, [80, 100, 200]),
+        ({"inventory.stock": 7 * DAY_S}, "seen_at = {ago:stopped_s}", [80, 100]),
+        ({"inventory.stock": 7 * DAY_S}, "paused = true", [80, 100, 200]),
+    ],
+    ids=["short topic", "long topic", "endless topic", "not declared", "stopped", "paused"],
+)
+def test_an_effect_stays_while_the_broker_can_deliver_its_message(shelf: Shelf, keeps, change, left) -> None:
+    for days in (80, 100, 200):
+        shelf.sql(
+            "insert into {s}.effects (consumer, source, message_id, name, state, key, runs, changed_at) "
+            "values (:c, 'orders', :id, 'charge', 'completed', 'k', :days, {ago:age})",
+            c=shelf.consumer(),
+            id=f"m{days}",
+            days=days,
+            age=days * DAY_S,
+        )
+    if change is not None:
+        shelf.sql(f"update {{s}}.consumers set {change}", stopped_s=99 * DAY_S)
+    purge_service(shelf, keeps)
+    assert [days for (days,) in shelf.sql("select runs from {s}.effects order by runs")] == left
+
+
 def test_an_effect_outlives_its_message(shelf: Shelf) -> None:
     shelf.inbox("m1", "p")
-    for id_, state in (("m1", "completed"), ("m2", "completed"), ("m3", "unknown"), ("m4", "completed")):
+    for id_, state in (("m1", "completed"), ("m2", "completed"), ("m3", "unknown"), ("m4", "completed"), ("m5", "completed")):
         shelf.sql(
             "insert into {s}.effects (consumer, source, message_id, name, state, key, changed_at) "
             "values (:c, 'orders', :id, 'charge', :state, 'k', {ago:age})",
@@ -177,8 +214,9 @@ def test_an_effect_outlives_its_message(shelf: Shelf) -> None:
             age=100 * DAY_S,
         )
     shelf.letter("m4", inbox=None)
-    purge_history(shelf.connection, shelf.admin, 90 * DAY_S, purged=PurgeStatistics())
-    assert {row[0] for row in shelf.sql("select message_id from {s}.effects")} == {"m1", "m3", "m4"}
+    shelf.sql("update {s}.dead_letters set state = 'discarded' where id = :id", id=shelf.letter("m5", inbox=None))
+    purge_service(shelf, {"inventory.stock": DAY_S})
+    assert {row[0] for row in shelf.sql("select message_id from {s}.effects")} == {"m1", "m3", "m4", "m5"}
 
 
 def test_an_effect_stays_while_its_message_is_unsettled_without_an_inbox_row(shelf: Shelf) -> None:
@@ -198,7 +236,7 @@ def test_an_effect_stays_while_its_message_is_unsettled_without_an_inbox_row(she
         c=shelf.consumer(),
         messages='[["orders", "killed"], ["billing", "settled"]]',
     )
-    purge_history(shelf.connection, shelf.admin, DAY_S, purged=PurgeStatistics())
+    purge_service(shelf, {"inventory.stock": DAY_S}, DAY_S)
     assert {row[0] for row in shelf.sql("select message_id from {s}.effects")} == {"parked", "killed"}
 
 
@@ -220,7 +258,7 @@ def test_start_markers_are_not_searched_for_each_effect(shelf: Shelf) -> None:
     thousands_of_steps: list[None] = []
     if shelf.store.dialect.name == "sqlite":
         shelf.connection.driver.set_progress_handler(lambda: thousands_of_steps.append(None), 1000)
-    purge_history(shelf.connection, shelf.admin, DAY_S, purged=PurgeStatistics())
+    module.purge_calls(shelf.connection, shelf.admin, {shelf.consumer(): DAY_S}, DAY_S, purged=PurgeStatistics())
     assert not shelf.sql("select 1 from {s}.effects")
     assert len(thousands_of_steps) < 200
 

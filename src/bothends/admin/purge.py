@@ -5,6 +5,9 @@ consumer's last activity before the grace period, not up to now. So after a long
 the broker delivers again. The age is also not measured beyond an event that is missing or not yet verified, since a resent copy
 could otherwise not be proven new. Several processes may purge at once, since each skips rows that another has locked.
 
+The records of external calls stay for as long as their message can come again: at least for the inbox's retention, also if the
+message has no inbox row. Only a process that declares the consumer knows that retention, so no other process removes them.
+
 Services may share the tables. Each purges its own rows by its own retention. Rows that belong to none of them, such as audit
 rows, stay for the longest retention. So each service records its retention in the database.
 """
@@ -13,7 +16,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -103,11 +106,13 @@ def purge(
     *,
     retentions: Sequence[ServiceRetentionPeriods],
     purged: PurgeStatistics,
+    inboxes: Container[str] | None = None,
     history: bool = True,
     keep_going: Callable[[], bool] = _always,
 ) -> None:
     """Purges one service's expired rows: inboxes, caller-supplied event ids, and history. ``keeps`` maps each consumer's full
-    name to its result of ``keep_of``. ``retentions`` is the result of ``retentions_sharing_tables``."""
+    name to its result of ``keep_of``. ``retentions`` is the result of ``retentions_sharing_tables``. If ``inboxes`` is given,
+    only the inboxes of those consumers are purged."""
     known = run(recorded(admin.table), connection)
 
     def remove(what: str, delete: _Delete) -> None:
@@ -116,8 +121,9 @@ def purge(
     remove("results of tasks", partial(purge_rows.delete_task_results, admin))
     # This check reads inbox rows, so it must run before the inbox is purged.
     _batches(connection, admin, "", PurgeStatistics(), keep_going, partial(tasks.check_due, admin, lost_s=_LOST_S))
-    sagas = run(operations.find_consumers(admin), connection) if keeps else set()
-    for name, keep_s in keeps.items():
+    old = {name: keep_s for name, keep_s in keeps.items() if inboxes is None or name in inboxes}
+    sagas = run(operations.find_consumers(admin), connection) if old else set()
+    for name, keep_s in old.items():
         if keep_s is not None and (row := by_name(known, name)) is not None:
             grace_s = settings.purge_grace_s
             purge_inbox(connection, admin, row.id, name, keep_s, grace_s=grace_s, purged=purged, keep_going=keep_going)
@@ -144,7 +150,8 @@ def purge(
             remove("requests", partial(purge_rows.delete_requests, admin, keep_s=history_s, source=source))
     if history:
         remove("dead letters", partial(purge_rows.delete_dead_letters, admin, keep_s=own.history_s, service=own.service))
-        remove("effects", partial(purge_rows.delete_effects, admin, keep_s=own.history_s, service=own.service))
+        numbered = {row.id: keep_s for name, keep_s in keeps.items() if (row := by_name(known, name)) is not None}
+        purge_calls(connection, admin, numbered, own.history_s, purged=purged, keep_going=keep_going)
         remove("probes", partial(purge_rows.delete_probes, admin, keep_s=own.history_s, service=own.service))
         longest_s = max(retention.history_s for retention in all_retentions) if all_stored else None
         purge_history(connection, admin, longest_s, purged=purged, keep_going=keep_going)
@@ -176,6 +183,27 @@ def purge_inbox(
     _batches(connection, admin, f"inbox {name}", purged, keep_going, batch)
 
 
+def purge_calls(
+    connection: Connection,
+    admin: AdminSteps,
+    keeps: Mapping[int, float | None],
+    history_s: float,
+    *,
+    purged: PurgeStatistics,
+    keep_going: Callable[[], bool] = _always,
+) -> None:
+    """Removes the records of finished external calls that are older than both ``history_s`` and their consumer's inbox
+    retention. ``keeps`` has those retentions by the consumer's number."""
+    purged.rows.setdefault("effects", 0)
+    groups: dict[float, list[int]] = {}
+    for consumer, keep_s in keeps.items():
+        if keep_s is not None:
+            groups.setdefault(max(keep_s, history_s), []).append(consumer)
+    for keep_s, consumers in groups.items():
+        delete = partial(purge_rows.delete_effects, admin, keep_s=keep_s, consumers=consumers)
+        _batches(connection, admin, "effects", purged, keep_going, delete)
+
+
 def purge_kept(
     connection: Connection, admin: AdminSteps, *, purged: PurgeStatistics, keep_going: Callable[[], bool] = _always
 ) -> None:
@@ -199,14 +227,12 @@ def purge_history(
     purged: PurgeStatistics,
     keep_going: Callable[[], bool] = _always,
 ) -> None:
-    """Removes closed dead letters, finished external calls whose inbox row is gone, requests, redrive jobs and audit rows of
-    every service, if they are older than ``keep_s`` (None keeps them). Also removes old trends, ended holds, and the rows of
-    forgotten consumers."""
+    """Removes closed dead letters, requests, redrive jobs and audit rows of every service, if they are older than ``keep_s``
+    (None keeps them). Also removes old trends, ended holds, and the rows of forgotten consumers."""
     purge_forgotten(connection, admin, purged=purged, keep_going=keep_going)
     deletes: dict[str, _Delete] = {}
     if keep_s is not None:
         deletes["dead letters"] = partial(purge_rows.delete_dead_letters, admin, keep_s=keep_s, service=None)
-        deletes["effects"] = partial(purge_rows.delete_effects, admin, keep_s=keep_s, service=None)
         deletes["requests"] = partial(purge_rows.delete_requests, admin, keep_s=keep_s, source=None)
         deletes["audit"] = partial(purge_rows.delete_audit_rows, admin, keep_s=keep_s)
         deletes["redrive jobs"] = partial(purge_rows.delete_redrive_jobs, admin, keep_s=keep_s)

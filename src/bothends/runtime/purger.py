@@ -120,7 +120,7 @@ class RetentionPurger:
         with closing(self._connect(name="bothends purge")) as connection:
             names = [settings.group_prefix + consumer.name for consumer in self._mine]
             keeps = dict(zip(names, keeps_of(self._mine, self._broker), strict=True))
-            keeps = run(with_old_rows(self._store.admin, keeps, settings.purge_grace_s), connection) if keeps else keeps
+            inboxes = run(with_old_rows(self._store.admin, keeps, settings.purge_grace_s), connection) if keeps else keeps
             purge(
                 connection,
                 self._store.admin,
@@ -128,6 +128,7 @@ class RetentionPurger:
                 settings,
                 retentions=self._retentions,
                 purged=purged,
+                inboxes=inboxes,
                 keep_going=lambda: not stop.is_set(),
             )
             expire(self._broker, lambda: not stop.is_set())

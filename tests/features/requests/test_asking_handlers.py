@@ -204,7 +204,7 @@ def test_an_unanswered_request_is_purged_with_its_message(desk):
     desk.deliver(desk.record("1"))
     assert len(calls(desk)) == 1
     desk.forward(100)
-    desk.run(delete_effects(desk.store.admin, 100, keep_s=10, service=desk.service.name))
+    desk.run(delete_effects(desk.store.admin, 100, keep_s=10, consumers=[desk.config.number]))
     assert calls(desk) == []
 
 

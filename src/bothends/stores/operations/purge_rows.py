@@ -72,20 +72,22 @@ _LETTERS = _limited(
     and state in ('done', 'discarded') and changed_at < {ago:keep_s} order by changed_at""",
 )
 # The record of an external call must outlive its message's inbox row: otherwise a later copy would make the call again. An
-# unfinished message may lack that row: a dead or parked one if its consumer has no inbox, and one whose worker was killed. An
-# unanswered request needs no operator's decision, since a handler may go on without the reply. NOT EXISTS is avoided, because
-# PostgreSQL might read the whole inbox for each batch.
+# unfinished message may lack that row: a dead or parked one if its consumer has no inbox, and one whose worker was killed. A
+# stop leaves no trace at all, so the age counts only up to the time when the consumer last ran. An unanswered request needs no
+# operator's decision, since a handler may go on without the reply. NOT EXISTS is avoided, because PostgreSQL might read the
+# whole inbox for each batch.
 _EFFECTS = _limited(
     "effects",
     "consumer, message_id, source, name",
-    _OF_SERVICE
-    + """
-    and e.changed_at < {ago:keep_s}
+    """
+    e.consumer + 0 {any:consumers} and e.changed_at < {ago:by}
+    and coalesce((select e.changed_at < {earlier:c.seen_at} and not c.paused from {s}.consumers c where c.id = e.consumer),
+        false)
     and coalesce(e.state in ('completed', 'refused', 'not_sent') or e.name like '(ask) %', false)
     and coalesce(
         (select false from {s}.inbox i where i.consumer = e.consumer and i.id = e.message_id and i.source = e.source),
         (select false from {s}.dead_letters d where d.consumer = e.consumer and d.message_id = e.message_id
-         and d.state in ('open', 'redriven') limit 1),
+         and d.state <> 'done' limit 1),
         (select false from {s}.parked p where p.consumer = e.consumer and p.id = e.message_id limit 1),
         case when e.message_id {text:started} then (select false from {s}.runs r where r.consumer = e.consumer and exists (
             select 1 from {pairs:r.messages} m where m.source = e.source and m.id = e.message_id) limit 1) end, true)
@@ -237,13 +239,14 @@ def delete_dead_letters(admin: AdminSteps, limit: int, *, keep_s: float, service
     return _delete(admin, _LETTERS, limit, keep_s=keep_s, service=service)
 
 
-def delete_effects(admin: AdminSteps, limit: int, *, keep_s: float, service: str | None) -> Steps[int]:
-    """Deletes the records of finished external calls whose message has no inbox row, unclosed dead letter, parked row or start
-    marker."""
+def delete_effects(admin: AdminSteps, limit: int, *, keep_s: float, consumers: Iterable[int]) -> Steps[int]:
+    """Deletes the records of these consumers' finished external calls, if their message has no inbox row, parked row, start
+    marker, or dead letter that can be redriven. Skips a consumer that is paused."""
     # Read the start markers once here; the DELETE would otherwise parse all of them for each external call.
     markers = yield admin.sql("select messages from {s}.runs")
     started = {id for (messages,) in markers.rows for _, id in json.loads(messages)}
-    return (yield from _delete(admin, _EFFECTS, limit, keep_s=keep_s, service=service, started=admin.values(sorted(started))))
+    lists = {"consumers": admin.values(consumers), "started": admin.values(sorted(started))}
+    return (yield from _delete(admin, _EFFECTS, limit, by=keep_s, **lists))
 
 
 def delete_probes(admin: AdminSteps, limit: int, *, keep_s: float, service: str | None) -> Steps[int]:

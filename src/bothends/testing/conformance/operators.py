@@ -241,6 +241,7 @@ class PurgeConformance(StoreConformanceBase):
         for id, timeout_s in (("old", -31 * DAY_S), ("new", 1.0)):
             work.do(request_rows.add_request(admin, "shop", id, type="ask", hash=b"h", timeout_s=timeout_s))
         purge.purge_history(work.connection, admin, 30 * DAY_S, purged=removed)
+        purge.purge_calls(work.connection, admin, {consumer: DAY_S}, 30 * DAY_S, purged=removed)
         expected = {"dead letters": 1, "effects": 1, "requests": 1, "audit": 1, "holds": 0, "redrive jobs": 0, "trends": 0}
         assert removed.rows == expected
         assert work.rows(f"select message_id from {table(work.store, 'effects')}") == [("kept",)]
