@@ -317,8 +317,8 @@ class Settings:
     history_keep_days: int = _setting(
         int,
         90,
-        "How long the database retains resolved dead letters, the records of finished external calls (`ctx.once`), and audit "
-        "log entries.",
+        "How long the database retains resolved dead letters and audit log entries. The records of finished external calls "
+        "(`ctx.once`) are retained at least this long, and for as long as their message can come again.",
         unit="days",
         low=1,
         high=36_500,
