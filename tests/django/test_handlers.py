@@ -220,13 +220,14 @@ def test_without_the_app_a_write_through_django_is_warned_of(tmp_path):
 
 
 @pytest.mark.slow
-def test_a_failed_run_repeats_its_neighbour_only_if_it_has_used_the_transaction(on_sqlite):
-    on_sqlite.write(
+def test_a_failed_run_does_not_repeat_its_neighbour_in_the_harness(project):
+    project.write(
         "shop/tests.py",
         """
-        from django.db import transaction
+        from contextlib import suppress
+        from django.db import connection, transaction
         from django.test import TransactionTestCase
-        from bothends import Permanent
+        from bothends import HandlerEndedTransaction, Permanent
         from bothends.django import outbox, service
         from bothends.django.testing import Harness
         from shop.events import OrderPlaced
@@ -237,23 +238,25 @@ def test_a_failed_run_repeats_its_neighbour_only_if_it_has_used_the_transaction(
         @service.consumer("mail").handle(OrderPlaced)
         def mail(placed):
             RUNS.append(placed.order)
-            if placed.order == "writes":
-                Effect.objects.create(name="never")
-            if placed.order == "on_commit":
-                transaction.on_commit(lambda: RUNS.append("never"))
-            if placed.order != "good":
+            if placed.order != "only fails":
+                Effect.objects.create(name=placed.order)
+                transaction.on_commit(lambda: RUNS.append(f"after {placed.order}"))
+            if placed.order == "fails later":  # the worker fails the run after the handler has returned
+                with suppress(HandlerEndedTransaction), connection.cursor() as cursor:
+                    cursor.execute("commit")
+            elif placed.order != "good":
                 raise Permanent(placed.order)
 
         class Cases(TransactionTestCase):
             def test_runs(self):
-                for name, runs in {"only fails": 1, "writes": 2, "on_commit": 2}.items():
+                for name in ("only fails", "writes", "fails later"):
                     RUNS.clear()
                     with Harness() as harness:
                         with transaction.atomic():
                             outbox.add_many([(OrderPlaced(one), {"key": "same"}) for one in ("good", name)])
                         harness.settle()
-                    self.assertEqual((RUNS.count("good"), set(RUNS)), (runs, {"good", name}))
-                self.assertFalse(Effect.objects.exists())
+                    self.assertEqual(RUNS, ["good", name, "after good", name])
+                self.assertEqual([effect.name for effect in Effect.objects.all()], ["good"] * 3)
         """,
     )
-    assert "Ran 1 test" in on_sqlite.manage("test")
+    assert "Ran 1 test" in project.manage("test")

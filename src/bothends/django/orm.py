@@ -190,6 +190,8 @@ class DjangoOrm(OrmAdapter):
         self._alias = alias
         self._block = transaction.Atomic(alias, savepoint=False, durable=False)
         self._afterwards: list[AfterTransactionCallbacks] = []
+        self._first_of_run = 0
+        """The index in ``_afterwards`` at which the latest run's callbacks begin."""
         self._displaced: Any = None
         """Django's own connection object, kept here while the alias points to ``_lent``."""
 
@@ -226,6 +228,8 @@ class DjangoOrm(OrmAdapter):
         self._lent, self._clean = connection, ConnectionAttributesSnapshot(connection)
 
     def around(self, call: Callable[[], Any], ctx: object) -> Callable[[], Any]:
+        self._first_of_run = len(self._afterwards)
+
         def run() -> None:
             HANDLER.set(ctx)  # each run has context variables of its own
             ORM.set(self)
@@ -255,8 +259,6 @@ class DjangoOrm(OrmAdapter):
                         refuse_in_replayable("register on_commit callbacks")
                     on_commit = [callback for _, callback, _ in connection.run_on_commit]
                 finally:
-                    if connection.run_on_commit:
-                        cast("HandlerScope", RUNNING.get()).has_used_transaction = True
                     forget_session(connection)
                     self._keep(on_commit, _ALWAYS.get())
                     self._clean.restore()
@@ -311,6 +313,10 @@ class DjangoOrm(OrmAdapter):
     def release(self) -> None:
         if self._lent is not None:
             forget_session(self._lent)  # ``ctx.reading()`` ends with a rollback
+
+    def undo_run(self) -> None:
+        for callbacks in self._afterwards[self._first_of_run :]:
+            callbacks.on_commit.clear()
 
     def restore(self) -> None:
         """Initialises the worker's connection again as if it were new: sets time zone and role, and sends

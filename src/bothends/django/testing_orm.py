@@ -68,6 +68,8 @@ class DjangoTestConnectionOrm(DjangoOrm):
     def enter(self) -> None:
         if self._transaction is None:
             self._transaction = NestedTestTransaction(self._own)
+        else:
+            self._transaction.begin_run()
 
     def around(self, call: Callable[[], Any], ctx: object) -> Callable[[], Any]:
         connection = borrowed(self._own)
@@ -134,6 +136,11 @@ class DjangoTestConnectionOrm(DjangoOrm):
     def release(self) -> None:
         super().release()
         forget_session(self._own)  # the handler has used the same session
+
+    def undo_run(self) -> None:
+        super().undo_run()
+        assert self._transaction is not None
+        self._transaction.undo_run()
 
     def leave(self, *, committed: bool) -> None:
         runs, self._afterwards = self._afterwards, []

@@ -41,6 +41,7 @@ _ONLY_DJANGO = frozenset(
 _IN_TRANSACTION = (2, 3)
 """The states of libpq for a transaction that is open, and for one that has failed."""
 _SAVEPOINT = "savepoint bothends_handlers"
+_RUN_SAVEPOINT = "savepoint bothends_run"
 
 
 def dialect_of(wrapper: Any) -> Literal["postgresql", "sqlite"]:
@@ -288,6 +289,13 @@ class NestedTestTransaction:
         # on SQLite a savepoint begins a transaction if none is open
         self._nested = wrapper.in_atomic_block or wrapper.vendor == "sqlite"
         self._send(_SAVEPOINT if self._nested else "begin")
+
+    def begin_run(self) -> None:
+        """Makes the savepoint that a worker makes for a handler that follows others in its transaction."""
+        self._send(_RUN_SAVEPOINT)
+
+    def undo_run(self) -> None:
+        self._send(f"rollback to {_RUN_SAVEPOINT}")
 
     def end(self, *, committed: bool) -> None:
         if not self._nested:

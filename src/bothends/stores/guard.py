@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from bothends.base.contexts import RUNNING
 from bothends.errors import EffectNotAllowed, HandlerEndedTransaction, StoreUnavailable
 from bothends.stores.connection import DriverTransactionState
-from bothends.stores.steps import Steps
+from bothends.stores.steps import Sql, Steps
 from bothends.telemetry import logs
 
 if TYPE_CHECKING:
@@ -127,6 +127,8 @@ class Guard:
     # Records of what handlers have done
     statement_count = 0
     """The number of statements that anybody has tried to send on this connection."""
+    subtransactions = 0
+    """The number of savepoints in this transaction, the worker's and the handlers' own, if the database is slowed by many."""
     tried_commit_or_close = False
     """A handler has tried to commit this transaction, or to close the connection."""
     rolled_back = False
@@ -217,6 +219,7 @@ class Guard:
         # for it too.
         if phase is _FREE:
             self.tried_commit_or_close = self.rolled_back = False
+            self.subtransactions = 0
         # A handler is about to run, so a lock conflict that an earlier statement had must not be attributed to it.
         if to is _HANDLER or to is _OUTSIDE:
             self.contended = None
@@ -238,6 +241,25 @@ class Guard:
     def guarded(self) -> bool:
         """Whether only the worker may end the open transaction."""
         return self.phase is _HANDLER or self.phase is _BETWEEN
+
+    # Keeping a transaction's earlier runs
+
+    def request_savepoint(self) -> None:
+        """Makes a savepoint precede the next statement, whoever sends it. Called before a handler that follows others in its
+        transaction."""
+        raise NotImplementedError
+
+    def withdraw_savepoint(self) -> None:
+        """Drops the requested savepoint if no statement has needed it."""
+        raise NotImplementedError
+
+    def build_rollback_to_savepoint(self) -> Sql | None:
+        """Returns the statement that undoes everything since ``request_savepoint``, or None if the connection cannot take
+        one."""
+        raise NotImplementedError
+
+    def lift_lock_timeout(self) -> None:
+        """Lets the remaining statements of this transaction wait for locks as long as those of a single message do."""
 
     # Emitted events and pipelined writes
 
@@ -269,8 +291,8 @@ class Guard:
         """Sends the handler's writes that are queued in the pipeline, or returns a coroutine that does. There are none without
         ``Dialect.pipelines``."""
 
-    def drop_pipeline(self) -> None:
-        """Discards the writes that are queued in the pipeline. Their transaction must be rolled back."""
+    def drop_queued(self) -> None:
+        """Discards the statements that are not sent yet. Their transaction must be rolled back."""
 
     # Refusals
 

@@ -68,7 +68,7 @@ def test_a_failed_call_is_made_again_one_by_one_and_only_the_bad_one_is_charged(
     runner.drive(batch.commands())
     runner.close()
     assert [d.outcome.value for d in batch.deliveries if d.outcome] == ["processed", "parked", "processed", "parked"]
-    assert calls == [["1", "2", "3", "4"], ["1"], ["2"], ["1"], ["2"], ["3"]]  # "2" fails behind "1", and then alone
+    assert calls == [["1", "2", "3", "4"], ["1"], ["2"], ["2"], ["3"]]  # "2" fails behind "1", and then alone
     assert desk.attempts() == [("1", 1), ("3", 1)]
     assert desk.rows("id, attempts, reason", "parked") == [("2", 1, "handler_error"), ("4", 0, "behind")]
     assert [failed_together("shop.stock", *parted)[:7] for parted in batch.blame.failed_batch_calls] == [
@@ -150,7 +150,7 @@ def test_a_drained_batch_that_fails_parts_company_too(desk: Desk) -> None:
     calls.clear()
     bad = {"3"}
     assert desk.retry_keys() == [("1", "processed"), ("2", "processed"), ("3", "parked")]
-    assert calls == [["1"], ["2", "3", "4"], ["2"], ["3"], ["2"], ["3"]]
+    assert calls == [["1"], ["2", "3", "4"], ["2"], ["3"], ["3"]]
     assert desk.rows("id, attempts", "parked") == [("3", 1), ("4", 0)]
     bad = set()
     assert desk.retry_keys() == [("3", "processed"), ("4", "processed")]
@@ -317,7 +317,7 @@ async def test_a_failed_batch_of_a_coroutine_is_run_one_by_one(store: Store) -> 
     await runner.drive(FetchedBatchProcessor(desk.config, deliveries).commands())
     await runner.close()
     assert [d.outcome.value for d in deliveries if d.outcome] == ["processed", "processed", "dead"]
-    assert calls == [["1", "2", "3"], ["1"], ["2"], ["3"], ["1"], ["2"], ["3"]]
+    assert calls == [["1", "2", "3"], ["1"], ["2"], ["3"], ["3"]]
     assert desk.effects() == ["1", "2"]
     desk.close()
 

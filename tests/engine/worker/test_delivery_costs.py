@@ -63,3 +63,22 @@ def test_round_trips_and_statements_of_a_delivery(pg_store: Store, handler: Call
     finally:
         runner.close()
         desk.close()
+
+
+@pytest.mark.parametrize("cursor_class", [psycopg.Cursor, psycopg.ClientCursor])
+def test_savepoints_cost_no_round_trip(pg_store: Store, cursor_class: type[Any]) -> None:
+    """Django uses a ``ClientCursor``, whose statements are never prepared."""
+    desk = Desk(pg_store).declare(plain)
+    runner = desk.runner()
+    try:
+        runner.connect()
+        driver = runner.connection.driver
+        driver.use(driver.adapters, cursor_class)
+        for number in range(WARM_UP):
+            desk.deliver(desk.record(str(number)), runner=runner)
+        deliveries = desk.read(*(desk.record(f"counted-{number}") for number in range(20)))
+        assert round_trips_of(lambda: runner.drive(FetchedBatchProcessor(runner.config, deliveries).commands())) == 2 + 20
+        assert driver.subtransactions == 19
+    finally:
+        runner.close()
+        desk.close()

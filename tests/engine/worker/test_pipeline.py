@@ -56,7 +56,7 @@ def trips(monkeypatch: pytest.MonkeyPatch) -> list[None]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("pipeline", "writes_max", "expected"), [(False, 1000, 102), (True, 1000, 3), (True, 40, 7)])
+@pytest.mark.parametrize(("pipeline", "writes_max", "expected"), [(False, 1000, 104), (True, 1000, 3), (True, 40, 7)])
 def test_the_round_trips_of_a_hundred_messages(
     pg: Desk,
     trips: list[None],
@@ -65,6 +65,7 @@ def test_the_round_trips_of_a_hundred_messages(
     writes_max: int,
     expected: int,
 ) -> None:
+    """Without a pipeline each message has a savepoint, so they need two transactions."""
     monkeypatch.setattr("bothends.stores.postgresql.pipeline.WRITES_MAX", writes_max)
     declare(pg, lambda event, ctx: pg.note(ctx), pipeline=pipeline)
     ids = [str(n) for n in range(100)]

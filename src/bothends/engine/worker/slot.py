@@ -28,10 +28,10 @@ from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, ExtraConnectionFailed, Released
 from bothends.engine.handling.transactions.crash_suspects import Name
 from bothends.engine.handling.transactions.delivery import Delivery, log_fields, read_envelope, with_body
-from bothends.engine.handling.transactions.handler_calls import DEADLOCK
 from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
 from bothends.engine.handling.transactions.start_marker import call_of
 from bothends.engine.handling.transactions.transaction import MessageProcessorBase
+from bothends.engine.handling.transactions.verdict import DEADLOCK
 from bothends.engine.handling.transactions.writer_schemas import without_schema
 from bothends.engine.worker.abandoned_threads import AbandonedThread
 from bothends.engine.worker.connection_borrower import ConnectionBorrower, call_on_loop

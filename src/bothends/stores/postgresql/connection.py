@@ -369,7 +369,10 @@ class _PostgresqlConnectionBase:
         statements."""
         guard = self._guard
         prepare = self.pooler is None and guard is not None and not guard.left_session_state
-        return self._round_trips.send(statements, place, prepare=prepare, query=text, early=early)
+        sending = self._round_trips.send(statements, place, prepare=prepare, query=text, early=early)
+        if guard is not None:
+            self.driver.carrier = sending
+        return sending
 
 
 class PostgresqlConnection(_PostgresqlConnectionBase):

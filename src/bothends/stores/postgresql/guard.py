@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import re
 from asyncio import CancelledError
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterator, Sequence
 from contextlib import contextmanager
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
@@ -27,8 +27,9 @@ from bothends.stores.connection import DriverTransactionState, NoAnswer, Pipelin
 from bothends.stores.faults import DatabaseErrorKind, fault_of, is_cancelled_twice
 from bothends.stores.guard import ConnectionGuardPhase, Guard, flushes
 from bothends.stores.postgresql.connection import BEGIN, COMMIT, WAIT_WAKES, limited, wait_waking
+from bothends.stores.postgresql.cursors import carrying
 from bothends.stores.postgresql.pooler import POOLER_ATTRIBUTE, BoundSqlStatement, PgBouncerSessionState
-from bothends.stores.postgresql.round_trips import SqlPipelineSender
+from bothends.stores.postgresql.round_trips import SqlPipelineSender, exchange
 from bothends.stores.steps import Sql
 
 if TYPE_CHECKING:
@@ -39,6 +40,7 @@ _STATES: dict[int, DriverTransactionState] = {
     TransactionStatus.INTRANS: DriverTransactionState.OPEN,
 }
 _IDLE = int(TransactionStatus.IDLE)
+_IN_TRANSACTION = (TransactionStatus.INTRANS, TransactionStatus.INERROR)
 _READ_CHARS = 2_000
 """Statements with more characters than this are neither cached nor pipelined."""
 _BEGINNINGS = re.compile(
@@ -147,6 +149,11 @@ class _PsycopgConnectionGuard(Guard):
     """The guard logic that synchronous and asynchronous psycopg connections share."""
 
     _attribute_names = ("row_factory", "cursor_factory", "server_cursor_factory", "prepare_threshold", "prepared_max")
+    ahead: Sequence[bytes] = ()
+    """The worker's statements that wait to be sent before the next statement, and if possible in its round trip."""
+    carrier: object = None
+    """The latest psycopg generator that sends ``ahead`` itself. Before any other, they get a round trip of their own."""
+    _savepoint_name = ""
     _current_adapters: _TrackingAdaptersMap | None = None
     _saved_adapters: _TrackingAdaptersMap
     _write_pipeline: HandlerWritePipeline | None = None
@@ -154,6 +161,7 @@ class _PsycopgConnectionGuard(Guard):
     """The list to which an ORM's setup statements are added during ``noting_setup``, and None at other times."""
     _raised_is_disconnect = False
     """Whether ``raised`` is the error with which the connection was lost."""
+    cursor_factory: Any
     info: psycopg.ConnectionInfo
     pgconn: psycopg.pq.abc.PGconn
 
@@ -163,13 +171,14 @@ class _PsycopgConnectionGuard(Guard):
             self._current_adapters = _TrackingAdaptersMap(psycopg.adapters)
         return self._current_adapters
 
-    def use(self, adapters: AdaptersMap, cursor_factory: type[Any]) -> None:
+    def use(self, adapters: AdaptersMap, cursor_factory: Any) -> None:
         """Makes handlers use an ORM's type adapters and cursor class on this connection. Must be called before
         ``remember_settings``."""
         self._current_adapters = _TrackingAdaptersMap(adapters)
-        self.cursor_factory = cursor_factory
+        self.cursor_factory = carrying(cursor_factory)
 
     def remember_settings(self, *arguments: Any, **options: Any) -> None:
+        self.cursor_factory = carrying(self.cursor_factory)
         super().remember_settings(*arguments, **options)
         self._saved_adapters = _TrackingAdaptersMap(self.adapters)
         self._current_adapters = _TrackingAdaptersMap(self.adapters)
@@ -203,7 +212,33 @@ class _PsycopgConnectionGuard(Guard):
         if self._current_adapters is not None and self._current_adapters.changed:
             self._current_adapters = _TrackingAdaptersMap(self._saved_adapters)
 
-    def drop_pipeline(self) -> None:
+    def request_savepoint(self) -> None:
+        # Each savepoint has its own name, so a rollback fails unless the server has made this very one. They are not released,
+        # which saves a statement for each call.
+        self.subtransactions += 1
+        self._savepoint_name = f"bothends_{self.subtransactions}"
+        self.ahead = (f"savepoint {self._savepoint_name}".encode(),)
+
+    def withdraw_savepoint(self) -> None:
+        if self.ahead:
+            self.ahead = ()
+            self.subtransactions -= 1
+
+    def build_rollback_to_savepoint(self) -> Sql | None:
+        # A handler may also have left a COPY, a stream or a pipeline open, or a task that still waits for its statement.
+        if self.pgconn.transaction_status not in _IN_TRANSACTION or self.pgconn.pipeline_status:
+            return None
+        return Sql(f"rollback to savepoint {self._savepoint_name}", rows=False)
+
+    def lift_lock_timeout(self) -> None:
+        self.ahead = (b"set local lock_timeout to default",)
+
+    def transaction(self, *arguments: Any, **options: Any) -> Any:
+        self.subtransactions += 1
+        return super().transaction(*arguments, **options)  # type: ignore[misc]
+
+    def drop_queued(self) -> None:
+        self.ahead = ()
         self.pipelining = False
         if self._write_pipeline is not None:
             self._write_pipeline.clear()
@@ -350,6 +385,8 @@ class GuardedPsycopgConnection(_PsycopgConnectionGuard, psycopg.Connection[Any])
                 self.write()
             finally:
                 self.lock.acquire()
+        if self.ahead and gen is not self.carrier:
+            self._wait_for_server(exchange(self, ()))
         if (pooler := getattr(self, POOLER_ATTRIBUTE, None)) is not None:
             gen = self._record_behind_pooler(pooler, gen)
         elif self._setup_statements is not None and _is_repeatable_setting(gen):
@@ -405,6 +442,8 @@ class GuardedAsyncPsycopgConnection(_PsycopgConnectionGuard, psycopg.AsyncConnec
                 await self.write()
             finally:
                 await self.lock.acquire()
+        if self.ahead and gen is not self.carrier:
+            await self._wait_for_server(exchange(self, ()))
         if (pooler := getattr(self, POOLER_ATTRIBUTE, None)) is not None:
             gen = self._record_behind_pooler(pooler, gen)
         elif self._setup_statements is not None and _is_repeatable_setting(gen):

@@ -5,6 +5,7 @@ reads. Every release can cost a context switch.
 """
 
 from collections.abc import Callable, Generator, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 import psycopg
@@ -20,7 +21,8 @@ from bothends.stores.postgresql.encoding import codec_of, fitted, restored
 from bothends.stores.postgresql.pooler import BoundSqlStatement
 from bothends.stores.steps import Sql, SqlResult, numbered
 
-_GOOD = (int(ExecStatus.TUPLES_OK), int(ExecStatus.COMMAND_OK))
+_GOOD = (int(ExecStatus.TUPLES_OK), int(ExecStatus.COMMAND_OK), int(ExecStatus.EMPTY_QUERY))
+_COPYING = (ExecStatus.COPY_IN, ExecStatus.COPY_OUT)
 _READABLE, _SYNC = int(Wait.R), int(ExecStatus.PIPELINE_SYNC)
 _AUTO = (PyFormat.AUTO,)
 
@@ -121,9 +123,13 @@ class SqlPipelineSender:
                 requests.append((pgconn.send_query_params, (encoded, values, types, formats, self._result_format)))
         if early is not None:  # the server keeps its answers in a buffer until it is told to send them
             requests.insert(early.place + 2, (pgconn.send_flush_request, ()))
-        answers = yield from self._exchange(requests, early)
+        answers = yield from exchange(self._driver, requests, early and partial(self._take_early, early))
         result = result_of(self._transformer, answers[place])
         return result if self.codec is None else restored(result, self.codec)
+
+    def _take_early(self, early: EarlyResult, answers: list[Any]) -> None:
+        if len(answers) == early.place + 2:
+            early.take(restored(result_of(self._transformer, answers[early.place]), self.codec))
 
     def _prepare_if_due(self, query: _PreparedStatementKey) -> Generator[Any, Any, bytes]:
         """Counts a statement that is not prepared, and prepares it once it has recurred. Returns its name, or an empty one.
@@ -137,55 +143,78 @@ class SqlPipelineSender:
         yield from cache.maintain_gen(driver)
         state, name = cache.get(query)
         if state is Prepare.SHOULD:
-            yield from self._exchange([(driver.pgconn.send_prepare, (name, *query))])
+            yield from exchange(driver, [(driver.pgconn.send_prepare, (name, *query))])
         if cache.maybe_add_to_cache(query, state, name) is not None:
             cache._rotate()
         return name  # type: ignore[no-any-return]
 
-    def _exchange(
-        self, requests: Sequence[tuple[Any, Sequence[Any]]], early: EarlyResult | None = None
-    ) -> Generator[Any, Any, list[Any]]:
-        """Calls each libpq send function in ``requests`` with its arguments, in one pipeline, and returns the result of each.
-        Raises the first error."""
-        pgconn = self._driver.pgconn
-        meanwhile = self._guard.work_while_waiting if self._guard is not None and len(requests) > 1 else None
-        answers: list[Any] = []
-        failed = None
-        # The results of the handler's queued statements would arrive first, and be taken for ours.
-        if pgconn.pipeline_status:
-            raise psycopg.ProgrammingError("a handler's pipeline is open on this connection: leave its block first")
-        pgconn.enter_pipeline_mode()
-        try:
-            for send, arguments in requests:
-                send(*arguments)
-            pgconn.pipeline_sync()
-            yield from generators.send(pgconn)
-            while True:
-                while pgconn.is_busy():
-                    # While the server works, do the owner's other work and poll the socket. Block on it only once there is no
-                    # such work.
-                    if (meanwhile is not None and meanwhile()) or (yield _READABLE):
-                        pgconn.consume_input()
-                if (answer := pgconn.get_result()) is None:
-                    raise psycopg.OperationalError("the connection was lost before the server's answer")
-                if (status := answer.status) == _SYNC:
-                    break
-                # Outside a transaction, the implicit commit follows the last statement. If it fails, there is one more answer
-                # than there were requests, so read up to the sync instead of counting.
-                answers.append(answer)
+
+def exchange(
+    driver: Any, requests: Sequence[tuple[Any, Sequence[Any]]], early: Callable[[list[Any]], None] | None = None
+) -> Generator[Any, Any, list[Any]]:
+    """Calls each libpq send function in ``requests`` with its arguments, in one pipeline, and returns the result of each.
+    Raises the first error. The statements that wait in a guarded connection's ``ahead`` are sent before them.
+
+    ``early`` is called with the results so far, each time that one more has arrived and none has failed.
+    """
+    pgconn = driver.pgconn
+    # The results of the handler's queued statements would arrive first, and be taken for ours.
+    if pgconn.pipeline_status:
+        raise psycopg.ProgrammingError("a handler's pipeline is open on this connection: leave its block first")
+    meanwhile = getattr(driver, "work_while_waiting", None) if len(requests) > 1 else None
+    if ahead := getattr(driver, "ahead", ()):
+        driver.ahead = ()
+    answers: list[Any] = []
+    error: psycopg.Error | None = None
+    is_copying = False
+    pgconn.enter_pipeline_mode()
+    try:
+        unsent = _queue(pgconn, ahead, requests)
+        yield from generators.send(pgconn)
+        while True:
+            while pgconn.is_busy():
+                # While the server works, do the owner's other work and poll the socket. Block on it only once there is no such
+                # work.
+                if (meanwhile is not None and meanwhile()) or (yield _READABLE):
+                    pgconn.consume_input()
+            if (answer := pgconn.get_result()) is None:
+                raise psycopg.OperationalError("the connection was lost before the server's answer")
+            # Outside a transaction, the implicit commit follows the last statement. If it fails, there is one more answer than
+            # there were requests, so read up to the sync instead of counting.
+            if (status := answer.status) == _SYNC:
+                break
+            answers.append(answer)
+            if status not in _GOOD:
+                if is_copying := status in _COPYING:  # libpq would repeat this answer forever
+                    raise psycopg.ProgrammingError("COPY cannot be used with execute(); use copy() instead")
                 # Raise the error only after the sync. Unread answers would otherwise be taken for those of the next statements.
-                if status not in _GOOD and failed is None:
-                    failed = answer
-                if early is not None and len(answers) == early.place + 2 and failed is None:
-                    early.take(restored(result_of(self._transformer, answers[early.place]), self.codec))
-                pgconn.get_result()  # returns at once, with the None that ends each statement's results
-        except psycopg.OperationalError:
-            # If the server sent an error before it closed the connection, raise that error below: it says why.
-            if failed is None:
-                raise
-        finally:
-            if pgconn.status == ConnStatus.OK:
-                pgconn.exit_pipeline_mode()
-        if failed is not None:
-            raise psycopg.errors.error_from_result(failed)
-        return answers
+                error = error or psycopg.errors.error_from_result(answer)
+            if early is not None and error is None:
+                early(answers)
+            pgconn.get_result()  # returns at once, with the None that ends each statement's results
+        error = error or unsent
+    except psycopg.OperationalError:
+        # If the server sent an error before it closed the connection, raise that error below: it says why.
+        if error is None:
+            raise
+    finally:
+        if pgconn.status == ConnStatus.OK and not is_copying:
+            pgconn.exit_pipeline_mode()
+    if error is not None:
+        raise error
+    return answers[len(ahead) :]
+
+
+def _queue(pgconn: Any, ahead: Sequence[bytes], requests: Sequence[tuple[Any, Sequence[Any]]]) -> psycopg.Error | None:
+    """Puts the statements and a sync into libpq's pipeline. If the client refuses one, as for too many parameters, leaves out
+    the rest and returns that error: the answers to the earlier ones must still be read."""
+    unsent = None
+    try:
+        for text in ahead:
+            pgconn.send_query_params(text, None)
+        for send, arguments in requests:
+            send(*arguments)
+    except psycopg.Error as error:
+        unsent = error
+    pgconn.pipeline_sync()
+    return unsent

@@ -14,7 +14,7 @@ from bothends.errors import StoreUnavailable
 from bothends.stores.caller_transaction import SqliteExecutor
 from bothends.stores.connection import DriverTransactionState
 from bothends.stores.guard import ConnectionGuardPhase, Guard, refusal
-from bothends.stores.steps import run
+from bothends.stores.steps import Sql, run
 
 _INTERRUPTED_S = 1.0
 """Seconds to wait for the end of a statement that was interrupted. Python code within it may be stuck."""
@@ -35,6 +35,8 @@ _READ_ONLY_PRAGMAS = frozenset(
     }
 )
 """Pragmas that have an argument but change nothing."""
+_SAVEPOINT = "savepoint bothends_call"
+_ROLLBACK_TO_SAVEPOINT = f"rollback to {_SAVEPOINT}"
 
 
 def _read_only(name: str) -> property:
@@ -72,6 +74,8 @@ class GuardedSqliteConnection(Guard, sqlite3.Connection):
         self._was_open = False
         self._wrapper_calls = 0
         """The calls that aiosqlite's thread has not finished."""
+        self._is_savepoint_due = False
+        self._has_savepoint = False
 
     @property
     def in_transaction(self) -> bool:
@@ -181,9 +185,29 @@ class GuardedSqliteConnection(Guard, sqlite3.Connection):
         before = self.guarded
         super().move(to)
         if self.guarded != before:
+            self._is_savepoint_due = self._has_savepoint = False
             if self.rolled_back:  # removing an authorizer alone would leave a cached ROLLBACK without effect
                 super().set_authorizer(lambda *_: sqlite3.SQLITE_OK)
             super().set_authorizer(None if before else self._authorize)
+
+    def request_savepoint(self) -> None:
+        self._is_savepoint_due = True
+
+    def withdraw_savepoint(self) -> None:
+        self._is_savepoint_due = False
+
+    def build_rollback_to_savepoint(self) -> Sql | None:
+        return Sql(_ROLLBACK_TO_SAVEPOINT, rows=False) if self.in_transaction else None
+
+    def _make_savepoint(self) -> None:
+        """Replaces the previous call's savepoint, so that there is never more than one to which a rollback could lead."""
+        self._close_results()  # SQLite refuses while an earlier handler's RETURNING has unread rows
+        cursor = sqlite3.Cursor(self)
+        if self._has_savepoint:
+            cursor.execute(f"release {_SAVEPOINT}")
+            self._has_savepoint = False
+        cursor.execute(_SAVEPOINT)
+        self._is_savepoint_due, self._has_savepoint = False, True
 
     def set_authorizer(self, *_: Any, **__: Any) -> None:
         self.refuse("called set_authorizer()")
@@ -211,12 +235,14 @@ class GuardedSqliteConnection(Guard, sqlite3.Connection):
         self.refuse_if_cut()
         self.admit()
         is_open = self.in_transaction  # in every phase, since other threads get this answer during the statement
+        if self._is_savepoint_due and is_open:
+            self._make_savepoint()
         if self.phase is ConnectionGuardPhase.HANDLER:
             if not is_open:
                 self.refuse_after_the_end()
             if self.must_write(text):
                 self.write()
-        elif text in ("commit", "rollback"):
+        elif text in ("commit", "rollback", _ROLLBACK_TO_SAVEPOINT):
             self._close_results()
 
     def execute(self, sql: str, *parameters: Any) -> Any:
@@ -227,6 +253,11 @@ class GuardedSqliteConnection(Guard, sqlite3.Connection):
 
     def executescript(self, sql: str) -> Any:
         return self.cursor().executescript(sql)
+
+    def blobopen(self, *arguments: Any, **options: Any) -> sqlite3.Blob:
+        with self.statement_lock:
+            self.check_statement("")
+            return super().blobopen(*arguments, **options)
 
     def cursor(self, factory: Any = sqlite3.Cursor) -> Any:
         with self.statement_lock:

@@ -61,9 +61,6 @@ class HandlerScope:
     over = False
     """Set after the handler has returned, so that asyncio tasks and threads that it has left running cannot write in another
     message's transaction."""
-    has_used_transaction = False
-    """Whether the handler has accessed its session or connection, or has left something to be written at the commit. Statements
-    that reach the connection in another way are counted by the connection's guard."""
     requests: HandlerOutgoingAskTracker | None = None
     outside_writes: OutsideWrites | None = None
     """Set when the handler first uses a SQLAlchemy session or connection other than the worker's."""
@@ -92,7 +89,6 @@ class HandlerScope:
     def own(self, steps: Steps[Any]) -> Any:
         """Executes statements of bothends itself on the worker's connection: in the run's transaction, or outside a transaction
         if none has begun."""
-        self.has_used_transaction = True
         return self.runner.ask(steps, cast("SqlExecutor", self._attached.connection))
 
     def _require_handler_running(self, what: str) -> None:
@@ -109,7 +105,6 @@ class HandlerScope:
 
     def session(self) -> object:
         self._require_handler_running("session")
-        self.has_used_transaction = True
         return self._attached.orm.session()
 
     def framework_session(self, name: str) -> object:
@@ -118,7 +113,6 @@ class HandlerScope:
 
     def connection(self) -> object:
         self._require_handler_running("connection")
-        self.has_used_transaction = True
         return self._attached.connection.driver
 
     def begin(self) -> Any:

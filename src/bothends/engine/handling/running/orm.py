@@ -82,6 +82,9 @@ class OrmAdapter:
         """Discards the state of one handler's run, or of one ``ctx.reading()`` block, however it ended."""
         return None
 
+    def undo_run(self) -> None:
+        """Called after ``release`` if the run has failed and is undone, while the runs before it may still be committed."""
+
     def leave(self, *, committed: bool) -> Done:
         """Called after the worker has committed or rolled back the transaction."""
         return None

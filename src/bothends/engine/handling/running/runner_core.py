@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from bothends.base.contexts import RUNNING
 from bothends.core.consuming import members_of
+from bothends.engine.handling.running.earlier_runs import EarlierRuns
 from bothends.engine.handling.running.effects_scope import EffectsHandlerScope
 from bothends.engine.handling.running.handler_scope import BatchContextBackend, HandlerScope, OnDeadScope
 from bothends.engine.handling.running.middleware import wrap_in_middleware
@@ -118,6 +119,7 @@ class HandlerRunnerBase[K: Connection | AsyncConnection](HandlerConnectionManage
         on_dead = head.on_dead
 
         scope: HandlerScope
+        before = None
         if command.enter is not None:  # a handler with ``effects=True`` begins its transaction itself
             guard.move(ConnectionGuardPhase.OUTSIDE)
             self._is_before_begin = True
@@ -129,6 +131,7 @@ class HandlerRunnerBase[K: Connection | AsyncConnection](HandlerConnectionManage
                 yield lambda: entering
             guard.move(ConnectionGuardPhase.HANDLER)
             guard.pipelining = command.pipelined
+            before = EarlierRuns(attached, pipelined=command.pipelined) if command.follows_others else None
             scope_class = HandlerScope if on_dead is None else OnDeadScope
             scope = BatchContextBackend(self, attached, deliveries) if handler.batch else scope_class(self, attached, head)
 
@@ -138,8 +141,6 @@ class HandlerRunnerBase[K: Connection | AsyncConnection](HandlerConnectionManage
             call = self._wrapped_handlers.get(id(handler)) or self._wrap_handler(handler)
         event, ctx = self._build_handler_arguments(deliveries, scope, batch=handler.batch)
         run = orm.around(partial(call, event, ctx), ctx)
-        # If these counts are unchanged after a failure, the handler has not touched the transaction.
-        used_before = guard.statement_count, len(guard.emitted)
         self._scope = scope
         RUNNING.set(scope)
         ASKING.set(scope.requests)
@@ -163,19 +164,16 @@ class HandlerRunnerBase[K: Connection | AsyncConnection](HandlerConnectionManage
         except Exception as closing:  # the handler's own error takes precedence
             error = closing if error is None else error
 
-        if command.enter is None:
-            if guard.changed_settings or guard.is_dropped_by_wrapper():
-                return (yield from self._clean_up_after_handler(attached, scope, error))
+        if isinstance(scope, EffectsHandlerScope):
+            result = yield from self._finish_effects_run(scope, error)
+            result.waited_s = self.waited_s - waited_s
+        elif guard.changed_settings or guard.is_dropped_by_wrapper():
+            result = yield from self._clean_up_after_handler(attached, scope, error)
+        else:
             guard.end_run()
             result = _build_handler_result(attached, _choose_run_error(error, guard), begun=True)
-            # The handler failed before it used the transaction. The runs before it can then be committed instead of being
-            # rolled back and repeated.
-            if error is not None and not scope.has_used_transaction and result.may_be_committed():
-                result.needs_no_rollback = used_before == (guard.statement_count, len(guard.emitted))
-            return result
-        assert isinstance(scope, EffectsHandlerScope)
-        result = yield from self._finish_effects_run(scope, error)
-        result.waited_s = self.waited_s - waited_s
+        if before is not None:
+            result = yield from before.keep_or_undo(result)
         return result
 
     def _end_outside_writes(
@@ -370,9 +368,10 @@ class HandlerRunnerBase[K: Connection | AsyncConnection](HandlerConnectionManage
         elif command is ControlCommand.COMMIT:
             yield from self._end_transaction(attached, attached.connection.commit, committed=True)
         elif command is ControlCommand.ROLLBACK:
-            # Discard the writes that are still waiting in the pipeline. They belong to the transaction that is being undone.
-            attached.guard.drop_pipeline()
+            attached.guard.drop_queued()
             yield from self._end_transaction(attached, attached.connection.rollback, committed=False)
+        elif command is ControlCommand.WAIT_FOR_LOCKS:
+            attached.guard.lift_lock_timeout()
         elif isinstance(command, SendPipelinedWrites):
             return (yield from self._send_pipeline(command.deliveries, attached))
         return None
@@ -427,6 +426,7 @@ def _build_handler_result(attached: AttachedConnection, error: BaseException | N
         guard.rolled_back,
         guard.contended,
         guard.raised,
+        subtransactions=guard.subtransactions,
     )
 
 

@@ -1,9 +1,8 @@
 """Handles a batch of new messages in one transaction, or in as few as its failures allow.
 
-The whole batch runs in one transaction without savepoints. When a handler fails, the transaction is rolled back. The messages
-before the failed one are run again and committed, and then the failed one runs alone. A failure uses a retry only if its run
-was the first of its transaction, so no message pays for what another one did. If the failed run has not used the transaction at
-all, the runs before it are committed without being repeated.
+The whole batch runs in one transaction. When a handler fails, its run is rolled back to a savepoint, and the runs before it are
+committed. The failed message then runs alone. A failure uses a retry only if its run was the first of its transaction, so no
+message pays for what another one did.
 
 A batch handler gets several messages in one call. If that call fails, each message runs in a call of its own, which shows the
 one that is at fault.
@@ -173,7 +172,7 @@ class FetchedBatchProcessor(MessageProcessorBase):
         names = [name for name, owner in _find_inbox_row_owners(part).items() if name in fresh and id(owner) in given_back_ids]
         if names and self.config.consumer.inbox:
             yield from self.inbox.take_out(self.config.number, sorted(names))
-        self._is_out_of_time = self.calls.late_failure is None
+        self._is_out_of_time = self.calls.late_failure is None and not self.calls.has_enough_savepoints
 
     def _begin_and_deduplicate(
         self, part: Sequence[Delivery], writes: PendingOutcomeWrites, *, needs_marker: bool = False

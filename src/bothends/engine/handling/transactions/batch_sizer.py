@@ -8,6 +8,7 @@ transaction, and whatever a batch handler does once per call.
 """
 
 import math
+import sys
 import time
 from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass
@@ -19,6 +20,11 @@ from bothends.service.handlers import Handler
 OVERTIME_FACTOR = 2
 """A transaction ends early if it takes this many times ``transaction_s``. Smaller delays are accepted, since one more COMMIT
 would cost more."""
+SUBTRANSACTIONS_MAX = 60
+"""A transaction has at most this many savepoints. PostgreSQL keeps 64 for each session in shared memory, and beyond that all
+its readers get slower."""
+SINGLY_S = 600.0
+"""Seconds for which each message gets its own transaction, after a message has made one fail at its end."""
 _ROUND_TRIPS, _STRETCH_MAX = 20, 0.9 * OVERTIME_FACTOR
 """A transaction gets the time of this many round trips, so that its own two cost about a tenth. But it gets at most this many
 times ``transaction_s``, so that it does not have to end early."""
@@ -31,6 +37,11 @@ _WEIGHT = 0.2
 """The weight of the newest message in the average time per message."""
 _WEIGHT_MIN = 0.01
 _WARN_EVERY_S = 60.0
+
+
+def count_fitting(subtransactions: int, calls: int) -> int:
+    """Returns how many calls fit into ``SUBTRANSACTIONS_MAX``, if a transaction's first ``calls`` have made these."""
+    return max(1, SUBTRANSACTIONS_MAX * calls // (subtransactions + 1))  # the worker makes none for the first call
 
 
 @dataclass(slots=True)
@@ -71,6 +82,8 @@ class BatchSizer:
         self.clock = clock or time.monotonic
         self._message_s: dict[str, float] = {}  # of one message, by event type
         self._pipeline_s: dict[str, float] = {}  # likewise, for the writes that it leaves in a pipeline
+        self._messages_max = sys.maxsize  # that fit into SUBTRANSACTIONS_MAX
+        self._singly_until_s = -math.inf
         self._warned_at_s: dict[str, float] = {}  # by handler
 
     def record_call(
@@ -124,6 +137,23 @@ class BatchSizer:
         time is capped, so that two can still share a pipeline, and the worker notices when writes get faster."""
         types = {delivery.handler.event.type for delivery in deliveries if delivery.handler is not None}
         self._pipeline_s |= dict.fromkeys(types, min(seconds / len(deliveries), self.transaction_s / 3))
+
+    def record_subtransactions(self, count: int, messages: int) -> None:
+        """Notes how many savepoints a transaction has needed for its messages."""
+        fitting = count_fitting(count, messages)
+        self._messages_max = fitting if count else max(self._messages_max, fitting)
+
+    @property
+    def messages_max(self) -> int:
+        """The most messages that may share a transaction, unless all of them have batch or pipelined handlers."""
+        return 1 if self.clock() < self._singly_until_s else self._messages_max
+
+    def run_singly(self) -> bool:
+        """Gives each message its own transaction for the next ``SINGLY_S``. Returns False if that was so already."""
+        now_s = self.clock()
+        is_new = now_s >= self._singly_until_s
+        self._singly_until_s = now_s + SINGLY_S
+        return is_new
 
     def should_warn(self, handler: str) -> bool:
         """Returns whether the caller should log now that this handler is slow: once a minute per handler."""

@@ -9,6 +9,7 @@ from functools import partial
 from bothends.core.backoff import Backoff
 from bothends.core.consuming import FailureDecision, OutcomeUnknown, decide_crash, decide_failure
 from bothends.core.error_texts import describe_error
+from bothends.engine.handling.transactions.batch_sizer import SINGLY_S
 from bothends.engine.handling.transactions.commands import Commands, SleepCommand
 from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspect
@@ -17,7 +18,15 @@ from bothends.engine.handling.transactions.gates import CustomRetryFailure
 from bothends.engine.handling.transactions.handler_calls import HandlerCaller, may_call_user_code
 from bothends.engine.handling.transactions.on_dead import plan_on_dead
 from bothends.engine.handling.transactions.open_calls import describe_failure, give_up
-from bothends.engine.handling.transactions.verdict import Contended, may_be_excused, with_cause
+from bothends.engine.handling.transactions.verdict import (
+    Contended,
+    EndsWithOpenCall,
+    HandlerFailed,
+    NotCommitted,
+    PipelineFailed,
+    may_be_excused,
+    with_cause,
+)
 from bothends.errors import Permanent, StoreUnavailable
 from bothends.stores.connection import PipelineGivenUp
 from bothends.telemetry import logs, sentry
@@ -48,7 +57,21 @@ class FailingMessageIsolator:
         """Failed calls with several messages, for the observer. If each message then succeeds alone, nothing else reports
         the failure."""
 
-    def handle_failed_call(self, deliveries: Sequence[Delivery], error: BaseException) -> Commands[None]:
+    def assign(self, part: Sequence[Delivery], failure: NotCommitted) -> Commands[None]:
+        """Decides what the verdict that has ended a transaction means for its messages."""
+        match failure:
+            case HandlerFailed():
+                yield from self._handle_failed_call(failure.deliveries, failure.error)
+            case Contended():
+                yield from self.handle_lock_conflict(part, failure)
+            case PipelineFailed():
+                self._disable_pipelining(part, failure.error)
+            case EndsWithOpenCall():
+                self._handle_open_calls(failure.failures)
+            case _:
+                self._handle_unattributed_failure(part, failure.error)
+
+    def _handle_failed_call(self, deliveries: Sequence[Delivery], error: BaseException) -> Commands[None]:
         """Handles a failed handler call: counts it as an outage of another system, as a failed attempt, or as a reason to run
         its messages separately."""
         head = deliveries[0]
@@ -73,7 +96,7 @@ class FailingMessageIsolator:
         if head.preceding_runs:
             self.messages_max = min(head.preceding_runs, self.messages_max or head.preceding_runs)
 
-    def disable_pipelining(self, part: Sequence[Delivery], error: BaseException) -> None:
+    def _disable_pipelining(self, part: Sequence[Delivery], error: BaseException) -> None:
         """Lets these messages run again without a pipeline, and logs why."""
         # Log only the class of any other error, because its text may quote any of the messages.
         reason = error.why if isinstance(error, PipelineGivenUp) else type(error).__name__
@@ -96,7 +119,11 @@ class FailingMessageIsolator:
         _log.debug("lock_conflict", consumer=self._config.consumer.name, messages=len(part))
         head = part[0]
         if len(part) > 1:
-            self.messages_max = max(1, len(part) // CONTENDED_SHARE)
+            share = max(1, len(part) // CONTENDED_SHARE)
+            if len(contended.deliveries) == 1:  # alone it may wait for the lock, so it is not repeated for each share
+                contended.deliveries[0].preceding_runs = max(share, self._calls.succeeded_count)
+            else:
+                self.messages_max = share
             return
         head.contentions += 1
         if head.contentions > (_EFFECTS_CONTENTIONS_MAX if head.effects and head.begun else CONTENTIONS_MAX):
@@ -109,9 +136,17 @@ class FailingMessageIsolator:
         # Pause for a random time, so that the two transactions do not collide again in the same way.
         yield SleepCommand(_LOCK_CONFLICT_BACKOFF.after(head.contentions + 1) * self._config.random())
 
-    def handle_unattributed_failure(self, part: Sequence[Delivery], error: BaseException) -> None:
+    def _handle_unattributed_failure(self, part: Sequence[Delivery], error: BaseException) -> None:
         """Handles a transaction that failed at its end. Several messages run again one by one, and a single message is
         charged."""
+        # No savepoint helps against such a failure, and more messages may cause it. A retry is no sign of that.
+        if self._calls.succeeded_count and not part[0].attempts and self._config.batch_sizer.run_singly():
+            _log.info(
+                "one_message_per_transaction",
+                consumer=self._config.consumer.name,
+                reason=type(error).__name__,
+                effect=f"for {SINGLY_S / 60:g} minutes, a message that fails at the commit makes no other message run again",
+            )
         if len(part) > 1:
             self.messages_max = 1
         elif may_call_user_code(part[0]):
@@ -120,7 +155,7 @@ class FailingMessageIsolator:
             # No user code ran, so the message is not at fault. Treat the failure as an outage, which uses no retry.
             raise StoreUnavailable(f"the outcome of a message cannot be stored: {describe_error(error)}") from error
 
-    def handle_open_calls(self, failures: Sequence[tuple[Delivery, FailureDecision]]) -> None:
+    def _handle_open_calls(self, failures: Sequence[tuple[Delivery, FailureDecision]]) -> None:
         """Handles a transaction that would have let messages end with an open call. The next one stores their dead letters."""
         for delivery, failure in failures:
             give_up(delivery, failure)

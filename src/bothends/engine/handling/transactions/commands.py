@@ -33,6 +33,8 @@ class ControlCommand(enum.Enum):
     """Lets other runs start again after ``RunHandlerAloneCommand``."""
     WAKE_AFTER_COMMIT = "wake after commit"
     """Says that the transaction has added events, so that its commit wakes the relays on this machine."""
+    WAIT_FOR_LOCKS = "wait for locks"
+    """Lifts the short lock timeout of a transaction with several messages, with its next statement."""
     CONNECT = "connect"
     """Opens and closes one more connection. Raises ``ExtraConnectionFailed``."""
 
@@ -98,6 +100,8 @@ class CallHandlerCommand(Struct):
     enter: Callable[[Delivery], Commands[None]] | None = None
     pipelined: bool = False
     """Whether the handler's writes may wait for ``SendPipelinedWrites``."""
+    follows_others: bool = False
+    """Whether the transaction has earlier calls, which should survive a failure of this one."""
 
 
 class SendPipelinedWrites(NamedTuple):
@@ -129,17 +133,17 @@ class HandlerResult(Struct):
     """Whether ``error`` was raised by the worker itself, inside a method of ``ctx``."""
     waited_s: float = 0.0
     """The seconds of the run that were spent waiting for connections."""
-    needs_no_rollback: bool = False
-    """Whether the run has failed without reading or changing anything in the transaction, which is still in order."""
+    is_undone: bool = False
+    """Whether the run has failed and was undone, so that the transaction is again as the run found it. The other fields
+    describe the run's end, before that."""
+    subtransactions: int = 0
+    """The number of savepoints in the transaction so far, if the database is slowed by many."""
 
     def is_good(self) -> bool:
         """Returns whether nothing at all went wrong, and the transaction is open."""
-        return self.error is None and self.may_be_committed()
-
-    def may_be_committed(self) -> bool:
-        """Returns whether the transaction is open, and nothing has happened that forbids its commit."""
         return (
-            self.transaction is DriverTransactionState.OPEN
+            self.error is None
+            and self.transaction is DriverTransactionState.OPEN
             and self.contended is None
             and self.usable
             and not (self.ended_by_handler or self.rolled_back)

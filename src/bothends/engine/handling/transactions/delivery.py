@@ -110,7 +110,7 @@ class Delivery(msgspec.Struct, eq=False):
     ``NotSent``."""
     preceding_runs: int = 0
     """How many messages had run before this one in the transaction in which it failed. It then runs again alone, which shows
-    whether it is at fault."""
+    whether it is at fault. After a lock conflict, this is at least half of that transaction's messages."""
     timeout_excused: bool = False
     """Whether one timeout of this message was not counted as a failed attempt, because the database may have caused it. The
     next one is counted."""

@@ -9,10 +9,11 @@ from typing import NamedTuple
 
 from bothends.core.consuming import is_not_sent
 from bothends.core.message_names import subtype_of
-from bothends.engine.handling.transactions.batch_sizer import OVERTIME_FACTOR
+from bothends.engine.handling.transactions.batch_sizer import OVERTIME_FACTOR, count_fitting
 from bothends.engine.handling.transactions.commands import (
     CallHandlerCommand,
     Commands,
+    ControlCommand,
     ExtraConnectionFailed,
     HandlerResult,
     NotBegun,
@@ -26,6 +27,7 @@ from bothends.engine.handling.transactions.pending_writes import PendingOutcomeW
 from bothends.engine.handling.transactions.start_marker import RunningHandlerCall, StartMarker
 from bothends.engine.handling.transactions.verdict import (
     HandlerFailed,
+    NotCommitted,
     StalledConnectionSide,
     execute_bookkeeping,
     is_cut_off,
@@ -33,8 +35,6 @@ from bothends.engine.handling.transactions.verdict import (
     verdict_at_end,
 )
 from bothends.errors import StoreUnavailable, Undecodable
-
-DEADLOCK = "its transaction was aborted by a deadlock"
 
 
 class RolledBackHandlerRuns(NamedTuple):
@@ -111,9 +111,11 @@ class HandlerCaller:
         """Set while the current transaction stores a dead letter whose type has an ``on_dead`` function."""
         self.succeeded_count = 0
         """Number of messages that have run without an error in the open transaction."""
-        self.late_failure: HandlerFailed | None = None
-        """A failed call that has ended the open transaction early without needing a rollback. It is handled after the runs
-        before it have been committed."""
+        self.late_failure: NotCommitted | None = None
+        """The verdict on a call that was undone, and has ended the open transaction early. It is handled after the runs before
+        it have been committed."""
+        self.has_enough_savepoints = False
+        """Whether the open transaction has ended early because the next call would have made too many savepoints."""
         self.pipelined: list[Delivery] = []
         """The messages of the open transaction whose writes may not have been sent yet."""
         self.disconnected_while_cancelling = False
@@ -128,6 +130,7 @@ class HandlerCaller:
         """Resets the state of the previous transaction, before a new one begins with these messages."""
         self.succeeded_count = 0
         self.late_failure = None
+        self.has_enough_savepoints = False
         self._has_several_messages = len(part) > 1
         self.pipelined = []
         self._read_silence = self._config.watch()
@@ -142,8 +145,8 @@ class HandlerCaller:
         gate_check: AdmissionGateChain | None,
     ) -> Commands[list[Delivery]]:
         """Calls the handlers of these messages. Returns the messages that are left for another transaction, because time is up,
-        no more handlers may begin, or the first of them is a ``late_failure``. Raises GatePermissionExpired if the gates let
-        none begin."""
+        the transaction has enough savepoints, no more handlers may begin, or the first of them is a ``late_failure``. Raises
+        GatePermissionExpired if the gates let none begin."""
         if self.on_dead is not None:
             yield from self._call_on_dead(self.on_dead, writes)
         batch_sizer = self._config.batch_sizer
@@ -152,10 +155,13 @@ class HandlerCaller:
         if gate_check is not None:
             until_s = min(until_s, gate_check.admit(runs))
         may_pipeline = self._config.pipeline and len(groups) > 1
-        ran = 0
+        ran = subtransactions = 0
         for group in groups:
             # The first call always runs, so that every transaction makes progress.
             if ran and batch_sizer.clock() > until_s:
+                break
+            if subtransactions and ran >= count_fitting(subtransactions, ran):
+                self.has_enough_savepoints = True
                 break
             if may_pipeline and group[0].pipelined:
                 self.pipelined += group
@@ -163,13 +169,13 @@ class HandlerCaller:
             elif self.pipelined:
                 yield from self._send_pipeline()
             try:
-                called = yield from self.call(group)
-            except (NotBegun, HandlerFailed) as ending:
-                # If earlier calls have succeeded and this one has not touched the transaction, stop here and commit them. In
-                # any other case, the transaction is rolled back.
-                if not ran or (isinstance(ending, HandlerFailed) and not ending.needs_no_rollback):
+                called = yield from self.call(group, follows_others=bool(ran))
+            except (NotBegun, NotCommitted) as ending:
+                # If earlier calls have succeeded and this one has left nothing in the transaction, stop here and commit them.
+                # In any other case, the transaction is rolled back.
+                if not ran or (isinstance(ending, NotCommitted) and not ending.is_undone):
                     raise
-                if isinstance(ending, HandlerFailed):
+                if isinstance(ending, NotCommitted):
                     self.late_failure = ending
                 del self.pipelined[-len(group) :]
                 break
@@ -178,12 +184,21 @@ class HandlerCaller:
             writes.rows_added = called.rows_added
             record_success(group, writes)
             ran += 1
+            subtransactions = called.subtransactions
         if self.pipelined:
             yield from self._send_pipeline()
+        if ran:
+            batch_sizer.record_subtransactions(subtransactions, self.succeeded_count)
+            if self._has_several_messages:  # giving up on a lock from here on would repeat all runs
+                yield ControlCommand.WAIT_FOR_LOCKS
         return list(chain.from_iterable(groups[ran:]))
 
     def call(
-        self, deliveries: Sequence[Delivery], enter: Callable[[Delivery], Commands[None]] | None = None
+        self,
+        deliveries: Sequence[Delivery],
+        enter: Callable[[Delivery], Commands[None]] | None = None,
+        *,
+        follows_others: bool = False,
     ) -> Commands[HandlerResult]:
         """Calls the handler with these messages, and records how long it took. If the run went wrong, raises the exception that
         ends the transaction."""
@@ -200,7 +215,7 @@ class HandlerCaller:
         if self._marker.written_s is not None and self._marker.id is not None:
             self.open_call = RunningHandlerCall(self._marker.id, deliveries, self._marker.written_s, began_s)
         try:
-            called: HandlerResult = yield CallHandlerCommand(deliveries, enter, bool(self.pipelined))
+            called: HandlerResult = yield CallHandlerCommand(deliveries, enter, bool(self.pipelined), follows_others)
         except NotBegun:
             # The handler was never called, so undo what was noted for its run.
             self._discarded_runs.runs.pop()
@@ -290,11 +305,12 @@ class HandlerCaller:
         # A lost extra connection normally counts as an outage. If the same message keeps losing one, charge it, or it would be
         # repeated forever.
         if lost is not None and not self._config.uncharged_failures.excuse_lost_connection(deliveries[0].name):
-            raise HandlerFailed(lost, deliveries)
-        if isinstance(ending, HandlerFailed):
-            ending.needs_no_rollback = run.needs_no_rollback
+            ending = HandlerFailed(lost, deliveries)
+        if isinstance(ending, NotCommitted):
+            ending.is_undone = run.is_undone
         if ending is not None:
             raise ending
+        assert not run.is_undone, "a run that was undone must not count as done"
 
 
 def compute_deadline_s(config: ConsumerRuntime) -> float:

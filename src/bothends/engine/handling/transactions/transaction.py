@@ -21,7 +21,6 @@ from bothends.engine.handling.transactions.crash_suspects import CrashSuspect
 from bothends.engine.handling.transactions.delivery import Delivery, ParkInWaitQueueDecision
 from bothends.engine.handling.transactions.gates import AdmissionGateChain, GatePermissionExpired
 from bothends.engine.handling.transactions.handler_calls import (
-    DEADLOCK,
     HandlerCaller,
     RolledBackRunCollector,
     may_call_user_code,
@@ -35,8 +34,7 @@ from bothends.engine.handling.transactions.start_marker import StartMarker
 from bothends.engine.handling.transactions.verdict import (
     Contended,
     EndsWithOpenCall,
-    HandlerFailed,
-    PipelineFailed,
+    NotCommitted,
     UnattributedFailure,
     execute_bookkeeping,
     verdict_after_effects,
@@ -44,12 +42,11 @@ from bothends.engine.handling.transactions.verdict import (
 )
 from bothends.errors import StoreUnavailable
 from bothends.stores.connection import CommitRefused
-from bothends.stores.faults import sqlstate_of, within
 from bothends.stores.inbox_types import StartMarkerGone
 
 BATCH_LOCK_TIMEOUT_MS = 20
-"""Milliseconds for which a statement of a batch waits for a lock. Then the batch is rolled back, which frees its own
-locks, and goes on in smaller parts."""
+"""Milliseconds for which a handler waits for a lock while its transaction has other messages. The transaction then ends, which
+frees its own locks, and the message runs alone."""
 _UNTIL_RESUMED = ParkInWaitQueueDecision("paused", "the consumer was paused")
 """No gate has this wait queue, so its keys are woken as soon as handlers may begin again."""
 _PROCESSED = repeat(DeliveryOutcome.PROCESSED)
@@ -89,6 +86,9 @@ class MessageProcessorBase(ABC):
     def _select_for_transaction(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
         """Returns the first of these messages that may share one transaction."""
         part = list(deliveries[: self.blame.messages_max])
+        most = self.config.batch_sizer.messages_max
+        if len(part) > most and any(d.batch is None and not d.pipelined for d in part):
+            del part[most:]
         suspects = self.config.suspects
         for number, delivery in enumerate(part):
             if delivery.waiting is None and (
@@ -185,28 +185,9 @@ class MessageProcessorBase(ABC):
         except GatePermissionExpired:
             # No handler was called. The caller's loop takes the messages through the gates again.
             yield ControlCommand.ROLLBACK
-        except HandlerFailed as failed:
+        except NotCommitted as failure:
             yield ControlCommand.ROLLBACK
-            yield from self.blame.handle_failed_call(failed.deliveries, failed.error)
-            self.discarded_runs.rolled_back("a handler in the same transaction has failed")
-        except PipelineFailed as failed:
-            yield ControlCommand.ROLLBACK
-            self.blame.disable_pipelining(part, failed.error)
-            self.discarded_runs.rolled_back("its pipeline has failed")
-        except Contended as contended:
-            yield ControlCommand.ROLLBACK
-            # 40P01 is PostgreSQL's code for a deadlock.
-            is_deadlock = any(sqlstate_of(cause) == "40P01" for cause in within(contended.error))
-            self.discarded_runs.rolled_back(DEADLOCK if is_deadlock else "its transaction conflicted with another transaction")
-            yield from self.blame.handle_lock_conflict(part, contended)
-        except UnattributedFailure as unattributed:
-            yield ControlCommand.ROLLBACK
-            self.blame.handle_unattributed_failure(part, unattributed.error)
-            self.discarded_runs.rolled_back("its transaction has failed at its end")
-        except EndsWithOpenCall as ending:
-            yield ControlCommand.ROLLBACK
-            self.blame.handle_open_calls(ending.failures)
-            self.discarded_runs.rolled_back("a message in the same transaction has a call with an unknown outcome")
+            yield from self._assign_blame(part, failure)
         except Released as released:
             # Another process has taken this worker for dead and removed its start marker. Normally the messages are given back,
             # but a run that must not repeat must be stored as failed instead.
@@ -224,9 +205,12 @@ class MessageProcessorBase(ABC):
         yield from self._finish_transaction(part, suspect)
         # The runs before the failed call are committed. Only now is that failure handled.
         if late_failure is not None:
-            yield from self.blame.handle_failed_call(late_failure.deliveries, late_failure.error)
             self.discarded_runs.runs.append(late_failure.deliveries)
-            self.discarded_runs.rolled_back("a handler in the same transaction has failed")
+            yield from self._assign_blame(part, late_failure)
+
+    def _assign_blame(self, part: Sequence[Delivery], failure: NotCommitted) -> Commands[None]:
+        yield from self.blame.assign(part, failure)
+        self.discarded_runs.rolled_back(failure.reason)
 
     def _select_without_runs(self, part: Sequence[Delivery]) -> Sequence[Delivery]:
         """Returns the messages that must be stored although no more handlers may begin. Raises NotBegun if all can be given

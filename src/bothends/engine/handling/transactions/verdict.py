@@ -1,10 +1,10 @@
 """Decides what a handler's run, or an error at the end of a transaction, means for that transaction.
 
-Four verdicts end the transaction without a commit. After ``HandlerFailed`` the error is charged to the call's message, or, if
-the call had several, each of them gets a call of its own. After ``Contended`` the transaction runs again in smaller parts, and
-after ``PipelineFailed`` without a pipeline. After ``UnattributedFailure`` its messages run one by one, which shows the one that
-is at fault. ``StoreUnavailable`` means that the database itself has failed, and ``Released`` that this worker must not
-continue.
+Four verdicts end the transaction. If the failed call was undone, the runs before it are committed, and otherwise nothing is.
+After ``HandlerFailed`` the error is charged to the call's message, or, if the call had several, each of them gets a call of its
+own. After ``Contended`` the messages run again in smaller parts, and after ``PipelineFailed`` without a pipeline. After
+``UnattributedFailure`` they run one by one, which shows the one that is at fault. ``StoreUnavailable`` means that the database
+itself has failed, and ``Released`` that this worker must not continue.
 """
 
 from __future__ import annotations
@@ -35,6 +35,8 @@ from bothends.stores.faults import (
 TRANSACTION_ENDED = "BE001"
 """SQLSTATE with which the database refuses a COMMIT that is not the worker's, and a commit check in a transaction that is
 not the worker's."""
+DEADLOCK = "its transaction was aborted by a deadlock"
+_DEADLOCK_DETECTED = "40P01"
 _SESSION_ENDED = (None, "57P01")
 """SQLSTATEs of a session that was ended from outside. The driver does not always get to read the reason."""
 _SESSION_ENDING_FAULTS = (DatabaseErrorKind.UNAVAILABLE, DatabaseErrorKind.TIMED_OUT)
@@ -56,8 +58,13 @@ class StalledConnectionSide(enum.Enum):
 
 
 class NotCommitted(Exception):
-    """The base class of the exceptions that end a handler transaction without a commit. ``deliveries`` are the messages of the
-    call that failed, and ``early`` means that no handler had run yet."""
+    """The base class of the verdicts that end a handler transaction. ``deliveries`` are the messages of the call that failed,
+    and ``early`` means that no handler had run yet."""
+
+    reason: str
+    """Why the runs that this verdict rolls back must be repeated, for the log."""
+    is_undone = False
+    """Whether the call that failed has left nothing in the transaction, so that the runs before it may be committed."""
 
     def __init__(self, error: BaseException, deliveries: Sequence[Delivery] = (), *, early: bool = False) -> None:
         # Use only the class name of a handler's error, whose text may be huge or may raise when it is read. An early error
@@ -71,28 +78,39 @@ class NotCommitted(Exception):
 class HandlerFailed(NotCommitted):
     """A handler's call with ``deliveries`` failed."""
 
-    needs_no_rollback = False
-    """Whether the call has not used the transaction, so that the runs before it may be committed."""
+    reason = "a handler in the same transaction has failed"
 
 
 class Contended(NotCommitted):
     """The transaction lost a lock conflict or a deadlock against another one. It must run again, and no failed attempt is
     counted."""
 
+    def __init__(self, error: BaseException, deliveries: Sequence[Delivery] = (), *, early: bool = False) -> None:
+        super().__init__(error, deliveries, early=early)
+        is_deadlock = any(sqlstate_of(cause) == _DEADLOCK_DETECTED for cause in within(error))
+        self.reason = DEADLOCK if is_deadlock else "its transaction conflicted with another transaction"
+
 
 class PipelineFailed(NotCommitted):
     """Something failed while writes were pipelined, so a handler may not have seen its own error. No failed run is counted."""
+
+    reason = "its pipeline has failed"
 
 
 class UnattributedFailure(NotCommitted):
     """The transaction failed as a whole, at its end. It is not known yet which of its messages is at fault."""
 
+    reason = "its transaction has failed at its end"
 
-class EndsWithOpenCall(Exception):
+
+class EndsWithOpenCall(NotCommitted):
     """The transaction would have let messages end although one of their ``ctx.once`` calls is open. ``failures`` has what must
     be stored for each of them instead."""
 
+    reason = "a message in the same transaction has a call with an unknown outcome"
+
     def __init__(self, failures: Sequence[tuple[Delivery, FailureDecision]]) -> None:
+        super().__init__(RuntimeError(self.reason))
         self.failures = failures
 
 
@@ -113,7 +131,7 @@ def verdict(
         # counts as an ordinary failure.
         return error
     # With pipelined writes, an error may belong to an earlier message's statement, so no message is charged.
-    if pipelined and run.usable and not run.needs_no_rollback:
+    if pipelined and run.usable and not run.is_undone:
         if run.contended is not None:
             return Contended(run.contended)
         return PipelineFailed(error or PipelineGivenUp("a handler has ended or failed the transaction"))
@@ -132,14 +150,14 @@ def verdict(
     if run.contended is not None and together:
         # A transaction with several messages has a short lock timeout that the worker has set. Repeat it even if the handler
         # caught the error, because the handler must not act on a timeout that it did not ask for.
-        return Contended(run.contended)
+        return Contended(run.contended, deliveries)
     if run.rolled_back and (error is None or _is_already_failed_error(error)):
         return failed(_build_went_on_after_rollback_error(error))
     has_failed = run.transaction is DriverTransactionState.FAILED
     if error is not None:
         # Only a conflict on the worker's own connection is repeated for free. One in another database is an ordinary failure.
         if fault is DatabaseErrorKind.CONTENTION and (run.contended is not None or has_failed):
-            return Contended(error)
+            return Contended(error, deliveries)
         if fault is DatabaseErrorKind.TIMED_OUT and has_failed:
             return _judge_database_timeout(error, silence, failed)
         # After a savepoint was rolled back, the transaction is open although the database is full. So check whether the error
