@@ -39,6 +39,8 @@ class QueueDelivery(NamedTuple):
     ticket: Ticket
     again: bool
     """Whether another reader may have had the message before. True if the broker does not tell."""
+    is_endangered: bool = False
+    """Whether a queue without order may soon drop the message, because it has been delivered too often."""
 
 
 def offset_of(message_id: str) -> int:
@@ -152,7 +154,7 @@ class Reader(Protocol):
     def take(self, most: int) -> list[QueueDelivery]:
         """Returns up to ``most`` messages that have arrived. If the broker counts deliveries, requests no more than are still
         missing from ``most``. Every poll calls this, which keeps the leases alive. While the worker is paused or busy, ``most``
-        is 0, and no messages may be requested. Raises QueueLost."""
+        is 0, and no messages may be requested. Endangered messages are returned even beyond ``most``. Raises QueueLost."""
         ...
 
     def settle(self, offsets: Sequence[int]) -> None:

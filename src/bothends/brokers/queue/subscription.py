@@ -74,6 +74,8 @@ class QueueSubscription:
         """For queues that could not be opened: when to try again, and the pause before that."""
         self._refusals: dict[Partition, PublishError] = {}
         self._ids: dict[str, str] = {}
+        self.endangered: set[RecordPosition] = set()
+        """The records of the latest poll that their queue may soon drop. They may exceed the poll's limits."""
         self._woken = threading.Event()
         self._must_return = self._stopping = self._closed = False
 
@@ -152,11 +154,12 @@ class QueueSubscription:
     def _take(self, max_records: int) -> list[Record]:
         records: list[Record] = []
         again, left = False, dict(self._limits)
+        self.endangered = set()
         for partition, reader in list(self._readers.items()):
             paused = partition in self._paused or (self._stopping and not isinstance(reader, StoppableQueueReader))
             most = min(max_records - len(records), left.get(partition.topic, max_records))
             try:
-                deliveries = reader.take(0 if paused else most)
+                deliveries = reader.take(0 if paused else max(0, most))
             except QueueLost as lost:
                 self._lose(partition, lost)
                 continue
@@ -165,6 +168,7 @@ class QueueSubscription:
                     left[partition.topic] -= len(deliveries)
                 self._readers[partition] = self._readers.pop(partition)
                 again = again or any(delivery.again for delivery in deliveries)
+                self.endangered.update(delivery.record.origin for delivery in deliveries if delivery.is_endangered)
                 if self._states[partition.topic].ordered:
                     records += [delivery.record for delivery in deliveries]
                 # The queue keeps no order, so drop the key. It would make later messages wait for a failed one.

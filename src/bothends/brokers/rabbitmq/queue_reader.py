@@ -25,6 +25,9 @@ PREFETCH = 100
 """The largest prefetch count of a worker. Other workers can take the rest."""
 _LATE_S = 2.0
 """Seconds for which a message may wait here before the prefetch count is lowered."""
+_REDELIVERIES_MAX = 5
+"""The number of redeliveries from which a message is endangered. A quorum queue drops it after 20 by default, which leaves room
+for deliveries during which the database is away."""
 _DENIED, NOT_FOUND = 403, 404
 
 
@@ -45,6 +48,11 @@ def queue_refusal(topic: str, error: ChannelClosedByBroker) -> PublishError:
         blame=Blame.TOPIC,
         reason="denied",
     )
+
+
+def _is_endangered(properties: Any) -> bool:
+    count = (properties.headers or {}).get("x-delivery-count")
+    return isinstance(count, int) and count >= _REDELIVERIES_MAX
 
 
 class RabbitQueueReader(RabbitChannelReceiver):
@@ -73,7 +81,8 @@ class RabbitQueueReader(RabbitChannelReceiver):
         super().__init__(connection, wake, PREFETCH)
 
     def _arrive(self, _: Channel, method: Any, properties: Any, body: bytes) -> None:
-        self._arrived.append((method, properties, body, time.monotonic()))
+        add = self._arrived.appendleft if _is_endangered(properties) else self._arrived.append
+        add((method, properties, body, time.monotonic()))
         self._wake()
 
     def consume(self, prefetch: int) -> None:
@@ -139,12 +148,12 @@ class RabbitQueueReader(RabbitChannelReceiver):
             except PublishError as error:
                 raise QueueLost(str(error), deleted=self._was_deleted()) from error
         taken: list[QueueDelivery] = []
-        while self._arrived and len(taken) < most:
+        while self._arrived and (len(taken) < most or _is_endangered(self._arrived[0][1])):
             method, properties, body, _ = self._arrived.popleft()
             offset = next(self._offsets)
             self._unsettled[offset] = method
             record = record_of(self._partition, offset, properties, method.routing_key, body, self._log)
-            taken.append(QueueDelivery(record, method.delivery_tag, method.redelivered))
+            taken.append(QueueDelivery(record, method.delivery_tag, method.redelivered, _is_endangered(properties)))
         return taken
 
     def _check_type_after_pause(self, wanted: int) -> None:

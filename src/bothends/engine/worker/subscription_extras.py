@@ -44,6 +44,10 @@ class SubscriptionExtraMethods:
     def limit_topics(self, limits: Mapping[str, int]) -> None:
         """Limits the next poll."""
 
+    def select_endangered(self, records: Sequence[Record]) -> list[Record]:
+        """Returns those records of the latest poll that the broker may drop if it has to deliver them again."""
+        return []
+
     def note_fetched(self, records: Sequence[Record], lock: InFlightTrackerLock, stall_detector: StallDetector) -> None:
         """Receives the records of a poll, once they are in flight."""
 
@@ -80,6 +84,10 @@ class _QueueSubscriptionExtras(SubscriptionExtraMethods):
 
     def limit_topics(self, limits: Mapping[str, int]) -> None:
         self._subscription.limit(limits)
+
+    def select_endangered(self, records: Sequence[Record]) -> list[Record]:
+        endangered = self._subscription.endangered
+        return [record for record in records if record.origin in endangered] if endangered else []
 
     def note_fetched(self, records: Sequence[Record], lock: InFlightTrackerLock, stall_detector: StallDetector) -> None:
         """A queue has no positions, so only the age of its messages shows a backlog."""

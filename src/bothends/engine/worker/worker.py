@@ -1,8 +1,8 @@
 """Reads one consumer's messages as a member of its group, and acknowledges those whose transaction was committed.
 
 The thread that polls owns the subscription: the worker's own poll thread, or the host's shared one (``reader.py``). Neither may
-wait for a handler or for the database, so that the worker stays in its group whatever those do. A partition is paused while too
-many of its records are in flight.
+wait for a handler or for the database, so that the worker stays in its group whatever those do. (``delivery_limit.py`` is the
+exception, for queues that have no group.) A partition is paused while too many of its records are in flight.
 
     poll ─▶ in flight ─▶ handler thread (one per key at a time) ─▶ transaction ─▶ COMMIT answered ─▶ acknowledge
 """
@@ -38,6 +38,7 @@ from bothends.engine.handling.transactions.delivery import read_envelope
 from bothends.engine.handling.transactions.hooks import ConsumerPolicy
 from bothends.engine.handling.transactions.pause_reader import OperatorPauseReader
 from bothends.engine.handling.transactions.writer_schemas import without_schema
+from bothends.engine.worker.delivery_limit import park_endangered
 from bothends.engine.worker.fetch_limits import SOON_S
 from bothends.engine.worker.hooks import WorkerFeatureHooks
 from bothends.engine.worker.host import WorkerHost
@@ -447,6 +448,11 @@ class Worker:
         if self._denied_until is not None and time.monotonic() > self._denied_until:
             self._denied_until = None
             outages.back(self.broker.url, self.group)
+        if endangered := self._extras.select_endangered(records):
+            parked = park_endangered(self._shared, self._adapt_records(endangered))
+            subscription.ack(sorted(parked))
+            if not (records := [record for record in records if record.origin not in parked]):
+                return
         self.take_records(records)
         if records:
             self._extras.note_fetched(records, self.in_flight_lock, self._maintenance.stall_detector)
@@ -515,9 +521,12 @@ class Worker:
         else:
             self._maintenance.stall_detector.reset_stall_clock()
 
+    def _adapt_records(self, records: list[Record]) -> list[Record]:
+        inherited = self._registration.inherited
+        return records if inherited is None else list(map(inherited.adapt_record, records))
+
     def _queue_records(self, records: list[Record]) -> None:
-        if (inherited := self._registration.inherited) is not None:
-            records = list(map(inherited.adapt_record, records))
+        records = self._adapt_records(records)
         # Compute the keys before taking the lock, because a format's key function is user code.
         keys = list(map(self._ordering_key_of, records))
         with self.in_flight_lock as in_flight:
