@@ -24,7 +24,15 @@ from bothends.core.retry import CONSUMER_ATTEMPTS, FEW_ATTEMPTS, PUBLISH_ATTEMPT
 from bothends.errors import ConfigError
 from bothends.inbox import Inbox
 from bothends.outbox import Outbox
-from bothends.service.handlers import BatchHandlerDecorator, Handler, HandlerDecorator, JobDecorator, gives_coroutines, name_of
+from bothends.service.handlers import (
+    JOB_TIMEOUT_S,
+    BatchHandlerDecorator,
+    Handler,
+    HandlerDecorator,
+    JobDecorator,
+    gives_coroutines,
+    name_of,
+)
 from bothends.service.jobs import JobRun
 from bothends.service.lifespans import Lifespan
 from bothends.service.limits import check_limits_agree, check_limits_of_handler
@@ -615,7 +623,7 @@ class Service:
         missed: Literal["latest", "all", "skip"] = "latest",
         effects: bool = False,
         retry: Retry = Retry(),
-        timeout_s: float = 3600.0,
+        timeout_s: float = JOB_TIMEOUT_S,
         owner: str | None = None,
         runbook: str | None = None,
         aliases: Sequence[str] = (),
