@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 import math
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Callable, Coroutine, Generator, Iterator
 from contextlib import closing
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Concatenate, Literal, NoReturn
@@ -14,6 +14,7 @@ from bothends.base.codecs import erased
 from bothends.base.codecs.binary import mark_of
 from bothends.base.codecs.json import body_hash, codec_for, encode
 from bothends.base.codecs.outbox_rows import check_text
+from bothends.base.codecs.round_trip import Change, find_differences
 from bothends.base.codecs.stored_values import decode_stored, with_mark
 from bothends.base.config.resolving import need_database, resolve
 from bothends.base.contexts import RUNNING, AsyncBatchContext, BatchContext
@@ -32,7 +33,6 @@ from bothends.stores.caller_transaction import (
 )
 from bothends.stores.common.markers import StandaloneInboxKey, StandaloneInboxSteps
 from bothends.stores.steps import Steps, run
-from bothends.telemetry import logs
 
 if TYPE_CHECKING:
     from bothends.base.config.resolving import DeclaredServiceSettings
@@ -47,7 +47,6 @@ RESULT_MAX = 1_048_576
 """The most bytes in a stored result."""
 _NAME_MAX = 255
 _STATES: dict[str, InboxState] = {"p": "processed", "k": "parked", "d": "dead", "x": "dead"}
-_log = logs.get("inbox")
 
 
 class Inbox:
@@ -196,8 +195,8 @@ class Inbox:
 
         Each call begins a transaction, passes it to the function as the first argument, and commits it together with the inbox
         row. For a duplicate, the function does not run, and the call returns the first call's result, decoded as the annotated
-        return type. Errors from ``add`` and from the function propagate and roll the transaction back. The function must
-        neither commit nor roll back.
+        return type. A result that a duplicate would get as another type raises InvalidEvent. That error, and errors from
+        ``add`` and from the function, propagate and roll the transaction back. The function must neither commit nor roll back.
 
         Args:
             consumer: As in ``add``.
@@ -219,7 +218,6 @@ class Inbox:
 
     def _decorate(self, begin: Callable[[], Any], adding: Callable[..., _KeyAndWork], function: Callable[..., Any]) -> Any:
         outer = _without_transaction(function)
-        has_warned = False
 
         @functools.cache
         def returned() -> Any:  # at the first call, since the type may be defined after the function
@@ -231,17 +229,6 @@ class Inbox:
             bound.apply_defaults()
             return adding(*bound.arguments.values())
 
-        def warn_if_untyped(key: StandaloneInboxKey, value: object) -> None:
-            nonlocal has_warned
-            if not has_warned and returned() is Any and not _is_plain_json(value):
-                has_warned = True
-                _log.warning(
-                    "inbox_result_untyped",
-                    consumer=key.consumer,
-                    effect=f"a duplicate gets plain JSON values instead of this {type(value).__name__}",
-                    do="annotate the return type of the inbox.once function",
-                )
-
         def plain(*arguments: Any, **named: Any) -> Any:
             key, add = plan(arguments, named)
             with NonSuppressingWrapper(manager := begin()) as tx:
@@ -250,7 +237,6 @@ class Inbox:
                     return self._join(tx, functools.partial(_reading, key, returned(), optional=True))
                 value = function(tx, *arguments, **named)
                 self._join(tx, functools.partial(_finishing, key, value, returned()))
-                warn_if_untyped(key, value)
                 return value
 
         async def awaited(*arguments: Any, **named: Any) -> Any:
@@ -261,7 +247,6 @@ class Inbox:
                     return await self._join_async(tx, functools.partial(_reading, key, returned(), optional=True))
                 value = await function(tx, *arguments, **named)
                 await self._join_async(tx, functools.partial(_finishing, key, value, returned()))
-                warn_if_untyped(key, value)
                 return value
 
         wrapper: Any = functools.wraps(function)(awaited if inspect.iscoroutinefunction(function) else plain)
@@ -356,24 +341,41 @@ def _setting(key: StandaloneInboxKey, stored: bytes, markers: StandaloneInboxSte
 def _finishing(key: StandaloneInboxKey, value: object, result_type: Any, markers: StandaloneInboxSteps) -> Steps[None]:
     """Stores the result of a function that is decorated with ``inbox.once``. Runs a statement even for None: if the function
     has swallowed a PostgreSQL error, that statement fails, whereas COMMIT would roll back silently."""
-    if value is not None and (yield from markers.set_result(key, _stored(value, result_type))):
+    stored = None if value is None else _stored_exactly(key, value, result_type)
+    if stored is not None and (yield from markers.set_result(key, stored)):
         return
     if (yield from markers.read(key)) is None:
         raise HandlerEndedTransaction(
             f"{key.consumer}: the function rolled back the transaction, including the inbox row of {key.id!r}; raise an error "
             "or use a savepoint instead"
         )
-    if value is not None:
-        yield from _setting(key, _stored(value, result_type), markers)  # a worker has just taken over the consumer
+    if stored is not None:
+        yield from _setting(key, stored, markers)  # a worker has just taken over the consumer
 
 
-def _is_plain_json(value: object) -> bool:
-    """Returns whether a value that has been stored as JSON is still equal when it is read without a type."""
+def _stored_exactly(key: StandaloneInboxKey, value: object, result_type: Any) -> bytes:
+    """Encodes the result of an ``inbox.once`` function. Raises InvalidEvent if a duplicate would get other types."""
+    stored = _stored(value, result_type)
+    if result_type is Any:
+        problems = _find_non_json(value, "result")
+    else:
+        differences = find_differences(value, decode_stored(stored, result_type))
+        problems = (difference.describe("result") for difference in differences if difference.change is Change.KEYS)
+    if (problem := next(problems, None)) is not None:
+        raise InvalidEvent(f"{key.consumer}: a duplicate would not get what the inbox.once function has returned: {problem}")
+    return stored
+
+
+def _find_non_json(value: object, place: str) -> Iterator[str]:
+    """Describes each part of a value that has another type once it is stored as JSON and read without a type."""
     if isinstance(value, dict | frozendict):
-        return all(map(_is_plain_json, value.values()))
-    if isinstance(value, list):
-        return all(map(_is_plain_json, value))
-    return value is None or type(value) in (str, int, float, bool)
+        for name, item in value.items():
+            yield from _find_non_json(item, f"{place}[{name!r:.40}]")
+    elif isinstance(value, list):
+        for index, item in enumerate(value):
+            yield from _find_non_json(item, f"{place}[{index}]")
+    elif value is not None and type(value) not in (str, int, float, bool):
+        yield f"{place} is a {type(value).__name__}, and would come back as plain JSON; annotate the function's return type"
 
 
 def _without_transaction(function: Callable[..., Any]) -> inspect.Signature:

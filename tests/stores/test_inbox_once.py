@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import re
+from collections import OrderedDict
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from dataclasses import dataclass
 from datetime import timedelta
 from decimal import Decimal
 from http import HTTPMethod
@@ -15,7 +18,7 @@ from sqlalchemy import Engine
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import Session, sessionmaker
 
-from bothends import ConfigError, HandlerEndedTransaction, Service
+from bothends import ConfigError, HandlerEndedTransaction, InvalidEvent, Service
 from bothends.stores import open_store
 from bothends.testing import Harness
 from tests.stores.test_inbox_add import engine as engine
@@ -92,34 +95,61 @@ def test_a_function_that_rolls_back_cannot_commit_without_its_row(engine: Engine
         invoice("m1")
 
 
+@dataclass
+class Invoice:
+    lines: dict
+
+
+@pytest.mark.parametrize(
+    ("returned", "result", "said"),
+    [
+        (Any, {"a": [Decimal("1.50")]}, "result['a'][0] is a Decimal, and would come back as plain JSON; annotate"),
+        (Any, HTTPMethod.GET, "result is a HTTPMethod"),
+        (Any, Invoice({}), "result is a Invoice"),
+        (dict, {7: 3}, "result has keys that would come back as strings; declare the type of its keys"),
+        (list[Invoice], [Invoice({7: 3})], "result[...].lines has keys"),
+    ],
+    ids=["decimal", "enum", "dataclass", "keys", "nested keys"],
+)
+def test_a_result_that_a_duplicate_would_get_as_another_type_is_refused_every_time(
+    engine: Engine, service: Service, returned: Any, result: object, said: str
+) -> None:
+    def invoice(tx: Any, id: str):
+        return result
+
+    invoice.__annotations__ = {} if returned is Any else {"return": returned}
+    once = service.inbox.once("invoices", begin=engine.begin, id=str)(invoice)
+    for id in ("m1", "m2", "m1"):
+        with pytest.raises(InvalidEvent, match=re.escape(said)):
+            once(id)
+
+
 @pytest.mark.slow
-async def test_a_result_that_a_duplicate_would_get_as_another_type_is_logged_once(
-    engine: Engine, service: Service, caplog: pytest.LogCaptureFixture
+async def test_a_refused_result_is_rolled_back_and_its_message_runs_once_the_type_is_declared(
+    engine: Engine, service: Service
 ) -> None:
     other = create_async_engine(engine.url.set(drivername=engine.url.drivername.replace("sqlite", "sqlite+aiosqlite")))
+    once, runs = service.inbox.once("invoices", begin=other.begin, id=str), []
 
-    @service.inbox.once("invoices", begin=engine.begin, id=str)
-    def annotated(tx: Any, id: str) -> Decimal:
-        return Decimal("1.50")
-
-    @service.inbox.once("invoices", begin=other.begin, id=str)
-    async def awaited(tx: Any, id: str):
+    async def untyped(tx: Any, id: str):
+        runs.append(id)
         return 7, 8
 
-    once = service.inbox.once("invoices", begin=engine.begin, id=str)
-    as_json, with_decimal = once(lambda tx, id: {"a": [1, 2.5, "b", None]}), once(lambda tx, id: {"a": [Decimal("1.50")]})
+    async def typed(tx: Any, id: str) -> tuple[int, int]:
+        return await untyped(tx, id)
+
     try:
-        assert (annotated("m1"), as_json("m2")) == (annotated("m1"), as_json("m2"))
-        assert "inbox_result_untyped" not in caplog.text
-        assert [with_decimal(id) for id in ("m3", "m4", "m3")] == [{"a": [Decimal("1.50")]}] * 2 + [{"a": ["1.50"]}]
-        assert caplog.text.count("inbox_result_untyped") == 1
-        assert [await awaited("m5"), await awaited("m5")] == [(7, 8), [7, 8]]
-        assert caplog.text.count("inbox_result_untyped") == 2
-        with_enum = once(lambda tx, id: HTTPMethod.GET)
-        assert [type(with_enum("m6")), type(with_enum("m6"))] == [HTTPMethod, str]
-        assert caplog.text.count("inbox_result_untyped") == 3
+        with pytest.raises(InvalidEvent, match="result is a tuple"):
+            await once(untyped)("m1")
+        assert [await once(typed)("m1"), await once(typed)("m1")] == [(7, 8)] * 2
     finally:
         await other.dispose()
+    assert runs == ["m1", "m1"]
+
+
+def test_plain_json_needs_no_return_type(engine: Engine, service: Service) -> None:
+    as_json = service.inbox.once("invoices", begin=engine.begin, id=str)(lambda tx, id: OrderedDict(a=[1, 2.5, "b", None]))
+    assert as_json("m1") == as_json("m1") == {"a": [1, 2.5, "b", None]}
 
 
 @pytest.mark.parametrize("function", [lambda: None, lambda self, tx: None, lambda *, tx: None])

@@ -64,6 +64,16 @@ class OutcomeUnknown(Permanent):
         super().__init__(message, reason="outcome_unknown")
 
 
+class UnstorableSagaState(Permanent):
+    """A saga's handler has left a state that would not come back as it was. The message is dead until the code is corrected,
+    and its key is held whatever ``then`` says."""
+
+    REASON = "saga_state"
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, reason=self.REASON)
+
+
 class HandlerTimeout(Exception):
     """A run took longer than ``timeout_s``, or its transaction was silent for longer than the lease."""
 
@@ -141,7 +151,7 @@ def decide_failure(
         crashes=crashes,
         delay_s=0.0 if dead else delay_s,
         history=history_with(history, at=at, attempt=failures, error=text, trace=traceback_of(error, hide), about=about),
-        hold=dead and (retry.holds(is_decided=is_decided) or isinstance(decisive, OutcomeUnknown)),
+        hold=dead and (retry.holds(is_decided=is_decided) or isinstance(decisive, OutcomeUnknown | UnstorableSagaState)),
     )
 
 

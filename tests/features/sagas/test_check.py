@@ -31,7 +31,7 @@ MISTAKES = {
     "same undo": ({"samples": [Wanted("t", "aa"), Cancelled("t")]}, "SAGA_UNDO", "the same part.free"),
     "endless": ({"booked": lambda e, s: s.send(Book("a"), undo=None)}, "SAGA_NEVER_ENDS", "forever"),
     "impure": ({"failed": lambda e, s: s.abort(Ended(s.key, str(next(COUNTER))))}, "SAGA_IMPURE", "two runs differ"),
-    "no field": ({"cancelled": lambda e, s: setattr(s.state, "cents", 5)}, "SAGA_IMPURE", "cents is not a field"),
+    "no field": ({"cancelled": lambda e, s: setattr(s.state, "cents", 5)}, "SAGA_RAISES", "cents is not a field"),
     "no await": ({"cancelled": lambda e, s: abort_later(s) and None}, "SAGA_RAISES", "abort_later"),
     "overtaken": (
         {"booked": lambda e, s: s.expect(Cancelled, within=HOUR), "cancelled": lambda e, s: None},

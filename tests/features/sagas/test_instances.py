@@ -151,16 +151,14 @@ def test_a_receivers_own_reason_never_says_whether_a_step_had_its_effect(world):
 
 
 @pytest.mark.slow
-def test_state_that_is_no_field_is_logged_and_an_old_context_is_refused(world, caplog):
+def test_an_old_context_is_refused(world):
     contexts = []
 
     def remember(e, s):
         contexts.append(s)
-        s.state.cents = 500
         s.expect(Cancelled)
 
     world.deploy(start=remember).add(Wanted("t"))
-    assert "saga_state_not_stored" in caplog.text
     for call in (lambda s: s.emit(Ended("t", "late")), lambda s: s.abort()):
         with pytest.raises(ConfigError, match="a handler that has already returned"):
             call(contexts[0])

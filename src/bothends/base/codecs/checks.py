@@ -207,6 +207,12 @@ def as_base(value: Any) -> Any:
     return _AS_BASE[base](value)
 
 
+def is_equal(value: Any, back: Any) -> bool:
+    """Compares a value with its decoded copy. Datetimes get a second test, because in the hour that daylight saving time
+    repeats, Python never considers a time equal to one in another zone."""
+    return bool(value == back) or (isinstance(value, datetime) and value.utcoffset() == back.utcoffset() and not value - back)
+
+
 def find_unencodable(value: Any) -> str:
     """Returns the path of the first string in ``value`` that UTF-8 cannot encode (a lone surrogate), or an empty string."""
     for path, text in _texts(value, ""):
@@ -326,16 +332,17 @@ class _TypeCheckCompiler:
             self.constrained = True
 
     def _key(self, info: mi.Type, path: str) -> Check:
-        """Compiles the check for a dict's keys. JSON writes every key as text. Unless the annotation allows text, a bool, tuple
-        or None is refused, because no reader could convert it back."""
+        """Compiles the check for a dict's keys. JSON writes every key as text. None is refused, and unless the annotation
+        allows text, so is a bool or tuple, because no reader could convert it back."""
         declared = self.compile(info, path)
-        members = info.types if isinstance(info, mi.UnionType) else (info,)
-        if any(isinstance(member, mi.AnyType | mi.StrType) for member in members):
+        if isinstance(info, mi.StrType):
             return declared
+        members = info.types if isinstance(info, mi.UnionType) else (info,)
+        allows_text = any(isinstance(member, mi.AnyType | mi.StrType) for member in members)
 
         def check(name: Any) -> None:
             declared(name)
-            if isinstance(name, bool | tuple | None):
+            if name is None or (isinstance(name, bool | tuple) and not allows_text):
                 raise ValueTypeMismatch(
                     f"JSON object keys are strings, so this {type(name).__name__} key could not be decoded; use a string or a "
                     "number"

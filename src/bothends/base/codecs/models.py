@@ -17,7 +17,7 @@ import msgspec
 from pydantic import BaseModel, RootModel, ValidationError
 from pydantic_core import PydanticSerializationError
 
-from bothends.base.codecs.checks import as_base
+from bothends.base.codecs.checks import as_base, is_equal
 from bothends.core.error_texts import quote_error
 from bothends.errors import InvalidEvent, Undecodable
 
@@ -225,7 +225,7 @@ def _difference(value: Any, back: Any, path: str, others: bool) -> str | None:
             fields = {k: v.value if isinstance(v, Enum) and v is not back.__dict__.get(k) else v for k, v in fields.items()}
         place = _difference(fields, _values_of(back), path, others)
         return place if place is not None else _difference(value.__pydantic_extra__, back.__pydantic_extra__, path, others)
-    if _equal(value, back):
+    if is_equal(value, back):
         return None
     return _difference(_fields(value), _fields(back), path, others) if dataclasses.is_dataclass(value) else path
 
@@ -245,10 +245,4 @@ def _stands_for(value: Any, back: Any) -> bool:
         base = as_base(value)
     except TypeError:
         return False
-    return type(base) is type(back) and _equal(base, back)
-
-
-def _equal(value: Any, back: Any) -> bool:
-    """Compares a value with its decoded copy. Datetimes get a second test, because in the hour that daylight saving time
-    repeats, Python never considers a time equal to one in another zone."""
-    return bool(value == back) or (isinstance(value, datetime) and value.utcoffset() == back.utcoffset() and not value - back)
+    return type(base) is type(back) and is_equal(base, back)

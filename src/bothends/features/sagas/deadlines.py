@@ -79,13 +79,16 @@ class SagaDeadlineEmitter:
 
     def find_parked(self) -> Steps[SagasWithParkedMessages]:
         """Returns the saga instances that have parked messages. Runs outside a transaction. Call it after asking the broker for
-        the consumer's progress, since a message is parked before it is acknowledged. ``parked_max`` bounds the work."""
+        the consumer's progress, since a message is parked before it is acknowledged.
+
+        A dead letter that was refused for its state counts as parked: it only waits for the code to be corrected."""
         parked = SagasWithParkedMessages(set(), set())
-        after = None
-        while page := (yield from instance_rows.read_parked(self._texts, self.number, after, BATCH_MAX)):
-            for stored in page:
-                self._note_instance(stored, parked)
-            after = page[-1]
+        for read in (instance_rows.read_parked, instance_rows.read_refused):
+            after = None
+            while page := (yield from read(self._texts, self.number, after, BATCH_MAX)):
+                for stored in page:
+                    self._note_instance(stored, parked)
+                after = page[-1]
         return parked
 
     def _note_instance(self, stored: ParkedOrDeadMessage, parked: SagasWithParkedMessages) -> None:

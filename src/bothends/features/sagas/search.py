@@ -186,9 +186,6 @@ class _SagaStateExplorer:
         following = VisitedSagaState(reached, visit, move, change, _view_of(reached), visit.depth + 1)
         if again != change:
             self._report("impure", f"two runs differ when {move.text}", following)
-        elif change.lost:
-            text = f"{change.lost[0]} is not a field of the state, and is not stored; declare it with a type"
-            self._report("impure", text, following)
         elif change.handled and (why := _explain_double_undo(reached)) is not None:
             self._report("undo", why, following)
         elif (missed := self._find_missed_event(following)) is not None:

@@ -98,7 +98,9 @@ def handle(saga: SagaDefinition, values: Sequence[object], messages: Sequence[Me
         if change.is_ignored and not change.handled:
             ignored.append(change.note)
         if change.handled or change.note or change.instance != row.record.instance:
-            _warn(change, message)
+            if change.is_ignored:
+                about = {"id": message.id, "key": message.key, "correlation_id": message.correlation_id}
+                _log.warning("saga_event_ignored", effect=change.note, **about)
             changed[row.key] = row
             for outbox_row in record_change(saga, row, change, message.id, partial(scope.make_row_for, message), unix_s):
                 scope._buffer_outbox_row(outbox_row)
@@ -128,24 +130,6 @@ def _list_stored(saga: SagaDefinition, instance: SagaInstanceState) -> Iterator[
     for step in instance.steps:
         if step.is_awaited and (declared := saga.steps.get(step.command.type)) is not None:
             yield from list_readings(step.command, declared.command)
-
-
-def _warn(change: SagaStateChange, message: Message) -> None:
-    about = {"id": message.id, "key": message.key, "correlation_id": message.correlation_id}
-    if change.is_ignored:
-        _log.warning("saga_event_ignored", effect=change.note, **about)
-    if change.lost:
-        _log.warning(
-            "saga_state_not_stored", names=", ".join(change.lost), do="declare each as a field, with its type", **about
-        )
-    if change.rekeyed:
-        _log.warning(
-            "saga_state_keys_changed",
-            names=", ".join(change.rekeyed),
-            effect="the next handler gets the keys of these dicts as strings",
-            do="declare the type of the keys, as in dict[int, str], or use strings as keys",
-            **about,
-        )
 
 
 def _match_answer(

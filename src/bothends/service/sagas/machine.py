@@ -1,21 +1,18 @@
 """Advances a saga instance by one input: an event, a reply, a deadline or an abort. It is pure, so workers, operators' commands
 and the search all run this code."""
 
-import dataclasses
 import inspect
 from collections.abc import Callable
-from inspect import getattr_static
 from typing import Any, Literal, NamedTuple
-
-import msgspec
 
 from bothends.base.codecs.casts import DROPPED
 from bothends.base.codecs.requests import WITHDRAWN, FailureReply
 from bothends.base.contexts import PURE_CALL
-from bothends.base.events import EventType, describe
+from bothends.base.events import describe
 from bothends.core.on_dead import DOUBTFUL_REASONS
-from bothends.errors import ConfigError, NotAwaited, Permanent, Undecodable
+from bothends.errors import ConfigError, NotAwaited, Permanent
 from bothends.service.sagas.definition import AbortRequested, SagaDefinition, StepFailed, TimedOut
+from bothends.service.sagas.handler_state import SagaHandlerState
 from bothends.service.sagas.saga_context import (
     OutgoingSagaMessage,
     SagaContext,
@@ -23,8 +20,8 @@ from bothends.service.sagas.saga_context import (
     SagaStepLookupTable,
     note_late_success,
 )
-from bothends.service.sagas.values import pack_state, pack_value, unpack, unpack_state
-from bothends.stores.sagas.instance import EncodedSagaValue, SagaInstanceState, SagaStepRecord
+from bothends.service.sagas.values import pack_value, unpack
+from bothends.stores.sagas.instance import SagaInstanceState, SagaStepRecord
 
 EARLY_MAX = 100
 CARRIED_OUT = FailureReply("no_reply", "it was carried out, and has no answer")
@@ -32,7 +29,6 @@ NOT_CARRIED_OUT = FailureReply("discarded", "it was not carried out, and never w
 _FINAL = (NOT_CARRIED_OUT.reason, "dropped")
 _UNKNOWN = (*DOUBTFUL_REASONS, "transaction_ended", "conflict", "erased")
 """Reasons of a failure after which the command may have had its effect."""
-_FIELD_LISTS = ("__dataclass_fields__", "__struct_fields__", "model_fields")
 
 
 class SagaEventSignal(NamedTuple):
@@ -246,9 +242,8 @@ def _dispatch(saga: SagaDefinition, change: SagaStateChange, message: object) ->
 def _call_handler(
     saga: SagaDefinition, change: SagaStateChange, handler: Callable[[Any, Any], object], message: object
 ) -> None:
-    before = change.instance.state
-    unstored = UnstoredSagaStateDetector(before, saga.state)
-    context = SagaContext(saga, change, unstored.state)
+    state = SagaHandlerState(saga.name, change.instance.state, saga.state)
+    context = SagaContext(saga, change, state.value)
     dropped: list[str] = []
     token = PURE_CALL.set((context, dropped))
     try:
@@ -269,9 +264,7 @@ def _call_handler(
             "would be lost; return nothing, and use s.state, s.send and s.emit"
         )
     change.handled.append(type(message))
-    change.update(state=pack_state(context.state, saga.state, before))
-    change.lost += unstored.find_lost(context.state, change.instance.state)
-    change.rekeyed += _find_fields_with_changed_keys(context.state, change.instance.state, saga.state)
+    change.update(state=state.pack(context.state))
 
 
 def _send_next_undo(change: SagaStateChange) -> None:
@@ -282,90 +275,3 @@ def _send_next_undo(change: SagaStateChange) -> None:
         assert newest.undo is not None
         change.update_step(newest, status="undoing", since_s=change.now_s)
         change.outgoing.append(OutgoingSagaMessage("undo", newest.undo, newest.name))
-
-
-class UnstoredSagaStateDetector:
-    """Decodes a saga's ``state`` for one handler call, and detects attributes that the handler sets but that are not stored.
-
-    The next handler will not see an attribute that was set outside of the declared fields.
-    """
-
-    def __init__(self, packed: EncodedSagaValue | None, declared: EventType) -> None:
-        self.state = unpack_state(packed, declared)
-        self._packed = packed
-        self._declared = declared
-        self._initial_attributes = _read_attributes(self.state)
-
-    def find_lost(self, state: object, packed: EncodedSagaValue | None) -> list[str]:
-        """Returns the names of the state's attributes that the handler has changed, and that decoding the stored form
-        ``packed`` does not restore."""
-        if not (attributes := _read_attributes(state)):
-            return []
-        before, after = self._read_comparable(self._packed), self._read_comparable(packed)
-        lost = []
-        for name, value in attributes.items():
-            is_assigned = name not in self._initial_attributes or (
-                state is self.state and value is not self._initial_attributes[name]
-            )
-            is_changed = name in before and name in after and not _are_equal(before[name], value)
-            if (is_assigned or is_changed) and not (name in after and _are_equal(after[name], value)):
-                lost.append(name)
-        return lost
-
-    def _read_comparable(self, packed: EncodedSagaValue | None) -> dict[str, object]:
-        """Decodes a stored state, and returns those of its non-field attributes that can be compared. Leaves out values that
-        differ between two decodings, such as a lock. For those, only an assignment can be detected."""
-        try:
-            first, second = (_read_attributes(unpack_state(packed, self._declared)) for _ in range(2))
-        except Undecodable:  # The next handler, if there is one, reports this error.
-            return {}
-        return {name: value for name, value in first.items() if _are_equal(value, second.get(name))}
-
-
-def _find_fields_with_changed_keys(state: object, packed: EncodedSagaValue | None, declared: EventType) -> list[str]:
-    """Returns the fields of ``state`` in which a dict has a key, such as an integer, that is a string after decoding the stored
-    form ``packed``."""
-    if not (counts := {name: count for name, value in _read_fields(state).items() if (count := _count_non_text_keys(value))}):
-        return []
-    try:
-        stored = _read_fields(unpack_state(packed, declared))
-    except Undecodable:  # The next handler, if there is one, reports this error.
-        return []
-    return [name for name, count in counts.items() if _count_non_text_keys(stored.get(name)) < count]
-
-
-def _count_non_text_keys(value: object) -> int:
-    if value is None or isinstance(value, str | int | float):
-        return 0
-    if isinstance(value, dict | frozendict):
-        return sum(not isinstance(key, str) for key in value) + sum(map(_count_non_text_keys, value.values()))
-    return sum(map(_count_non_text_keys, value if isinstance(value, list | tuple) else _read_fields(value).values()))
-
-
-def _read_fields(value: object) -> dict[str, object]:
-    """Returns the fields of a dataclass or a Struct. A pydantic model has none here, since it is refused if a key changes."""
-    if isinstance(value, msgspec.Struct):
-        return msgspec.structs.asdict(value)
-    if not dataclasses.is_dataclass(value):
-        return {}
-    return {field.name: getattr(value, field.name, None) for field in dataclasses.fields(value)}
-
-
-def _read_attributes(state: object) -> dict[str, object]:
-    """Returns a saga state's attributes that are neither fields nor cached properties, without evaluating any property."""
-    cls = type(state)
-    fields = next((getattr(cls, name) for name in _FIELD_LISTS if hasattr(cls, name)), ())
-    attributes = getattr(state, "__dict__", {}) | (getattr(state, "__pydantic_private__", None) or {})
-    return {
-        name: value
-        for name, value in attributes.items()
-        if name not in fields and not hasattr(getattr_static(cls, name, None), "__get__")
-    }
-
-
-def _are_equal(value: object, other: object) -> bool:
-    try:
-        return bool(value == other)
-    # Comparing arrays gives no single bool, and a check for a warning must not fail a handler.
-    except Exception:
-        return False

@@ -59,10 +59,6 @@ class SagaStateChange:
     note: str = ""
     handled: list[type[Any]] = field(default_factory=list)
     """The message classes whose handlers have run."""
-    lost: list[str] = field(default_factory=list)
-    """The attributes that those handlers have set on the state, and that are not stored."""
-    rekeyed: list[str] = field(default_factory=list)
-    """The fields of the state in which those handlers have left dict keys that come back as strings."""
 
     @property
     def is_ignored(self) -> bool:
@@ -110,7 +106,8 @@ class SagaStateChange:
 
 class SagaContext[S = Any]:
     """The ``s`` argument of a saga handler, which gives access to one saga instance. ``key`` is the instance's key, as a
-    string. You can modify ``state``, or assign a new object to it.
+    string. You can modify ``state``, or assign a new object to it. If the next handler would not get the state as it was
+    left, the message becomes a dead letter with the reason ``saga_state``.
 
     Everything that the handler does is committed together with its message, or not at all. Each method raises ConfigError if it
     is used incorrectly, and InvalidEvent for a message that cannot be serialized.

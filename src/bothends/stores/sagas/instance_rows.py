@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from bothends.core.consuming import UnstorableSagaState
 from bothends.errors import ConfigError, InvalidEvent
 from bothends.stores.common.parked_messages import MESSAGE
 from bothends.stores.dialect import SqlBuilder
@@ -211,4 +212,23 @@ def read_parked(
         id="" if after is None else after.id,
         position=-1 if after is None else after.position,
     )
-    return [ParkedOrDeadMessage(OrderingKey(row[0], bool(row[1]), bytes(row[2])), *row[3:]) for row in result.rows]
+    return list(map(_message_of, result.rows))
+
+
+def read_refused(
+    texts: SqlBuilder, consumer: int, after: ParkedOrDeadMessage | None, most: int
+) -> Steps[list[ParkedOrDeadMessage]]:
+    """Like ``read_parked``, for the open dead letters whose handler has left a state that cannot be stored."""
+    renamed = {"id": "message_id", "dead_letter": "id", "fingerprint": "''", "history": "''"}
+    result = yield texts.sql(
+        f"select {', '.join(renamed.get(name, name) for name in MESSAGE)} from {{s}}.dead_letters where consumer = :consumer "
+        f"and state = 'open' and reason = :reason and position > :position order by position limit {most:d}",
+        consumer=consumer,
+        reason=UnstorableSagaState.REASON,
+        position=-1 if after is None else after.position,
+    )
+    return list(map(_message_of, result.rows))
+
+
+def _message_of(row: Sequence[Any]) -> ParkedOrDeadMessage:
+    return ParkedOrDeadMessage(OrderingKey(row[0], bool(row[1]), bytes(row[2])), *row[3:])

@@ -73,6 +73,15 @@ class SagaConformance(StoreConformanceBase):
         second = work.do(instance_rows.read_parked(work.store.admin, consumer, first[-1], 2))
         assert [parked.id for parked in first + second] == ["a", "b", "c"]
 
+    def test_a_saga_reads_the_messages_that_were_refused_for_their_state(self, work: Work, consumer: int) -> None:
+        """Fails: a deadline overtakes an answer that waits for the saga's code to be corrected."""
+        letters = [message(id, reason="permanent" if id == "x" else "saga_state", fingerprint="f") for id in "cxab"]
+        with self.admitting(work, consumer, *"cxab"):
+            work.do(work.store.inbox.dead_letter(consumer, "team", letters))
+        first = work.do(instance_rows.read_refused(work.store.admin, consumer, None, 2))
+        second = work.do(instance_rows.read_refused(work.store.admin, consumer, first[-1], 2))
+        assert [letter.id for letter in first + second] == ["c", "a", "b"]
+
     def test_open_and_stuck_instances_are_counted_and_listed(self, work: Work, consumer: int) -> None:
         """Fails: ``health``, ``sagas list`` or the dashboard hides an instance that needs a person."""
         admin = work.store.admin
