@@ -59,8 +59,10 @@ def test_an_earlier_outside_call_of_the_run_counts(desk):
 def test_a_run_that_a_neighbour_has_rolled_back_counts(desk):
     def handle(event, ctx):
         desk.note(ctx)
-        if event.order == "b":
-            raise ValueError
+        if event.order == "b":  # ends the whole transaction, so that no savepoint helps
+            ctx.connection.execute(
+                "rollback" if desk.store.dialect.has_server else "insert or rollback into stock default values"
+            )
 
     desk.declare(handle, limit=Limit("tenant", rate="100/h", by=lambda event: 1))
     config = replace(desk.config, gates=limit_gates(desk.consumer))
