@@ -2,7 +2,7 @@
 
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
 
-from bothends import Context, Retry, Service
+from bothends import Context, Service
 
 from .events import StockUpdated
 
@@ -17,8 +17,7 @@ class Product(Base):
 
 
 catalogue = Service("catalogue", session_factory=sessionmaker())
-# then="hold": newer numbers wait behind one that has failed, which would overwrite them when it is redriven.
-products = catalogue.consumer("products", owner="team-shop", retry=Retry(then="hold"))
+products = catalogue.consumer("products", owner="team-shop")
 
 
 @products.handle(StockUpdated)

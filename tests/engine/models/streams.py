@@ -91,7 +91,7 @@ def draw_stream(random: Random) -> Stream:
     return Stream(
         sent,
         handlers,
-        then=random.choice(["pass", "hold"]),
+        then=random.choice(["default", "pass", "hold"]),
         inbox=random.random() < 0.8,
         on_dead=random.random() < 0.3,
         limit=limit,
@@ -269,7 +269,8 @@ def check_promises(desk: Desk, stream: Stream) -> None:
     for offset in handled:
         by_key[sent[offset].key or sent[offset].id].append(offset)
     assert all(offsets == sorted(offsets) for offsets in by_key.values()), "no event runs after its successor"
-    holders = [offset for offset in failed if stream.then == "hold" and sent[offset].key and sent[offset].trait != "no id"]
+    passing = ("no id", "permanent") if stream.then == "default" else ("no id",)
+    holders = [offset for offset in failed if stream.then != "pass" and sent[offset].key and sent[offset].trait not in passing]
     holders = [offset for offset in holders if offset not in discarded]
     assert held == {sent[offset].key for offset in holders}, "only a dead letter holds a key"
     for offset in (*handled, *parked):
