@@ -76,7 +76,7 @@ def waits(worker: Worker) -> bool:
 @pytest.mark.slow
 @pytest.mark.parametrize("end", ["commits", "gives up", "dies"])
 def test_only_the_key_of_a_claimed_message_waits(desk: Desk, broker: Broker, other: Other, end: str) -> None:
-    desk.declare(lambda event, ctx: desk.note(ctx), concurrency=1, timeout_s=HANG_S, retry=Retry(crashes=1))
+    desk.declare(lambda event, ctx: desk.note(ctx), concurrency=1, timeout_s=HANG_S, retry=Retry(crashes=1, then="pass"))
     marker = other.begins("1", alone=True)
     publish(broker, desk, [("1", "a"), ("2", "a"), ("3", "b"), ("4", None)])
     with working(desk, broker) as worker:
@@ -183,7 +183,7 @@ def test_taking_over_a_begun_retry_counts_as_a_crash_unless_the_database_was_dow
             raise Transient("not yet")
         desk.note(ctx)
 
-    desk.declare(handler, retry=Retry(first_s=3600, cap_s=3600, crashes=1)).deliver(desk.record("1", "a"))
+    desk.declare(handler, retry=Retry(first_s=3600, cap_s=3600, crashes=1, then="pass")).deliver(desk.record("1", "a"))
     publish(broker, desk, [("2", "a")])
     with pytest.MonkeyPatch.context() as patch, working(desk, broker) as worker, closing(Other(desk, patch)) as other:
         until(lambda: lag(desk, broker) == 0)

@@ -81,7 +81,7 @@ def test_every_window_of_a_drain(desk: Desk) -> None:
         if ctx.message.id == "3":
             raise ValueError
 
-    desk.declare(handler, retry=Retry(attempts=1 + 1))
+    desk.declare(handler, retry=Retry(attempts=1 + 1, then="pass"))
     assert desk.deliver(*(desk.record(str(n), "k") for n in range(1, 6))) == ["parked"] * 5
     broken = False
 

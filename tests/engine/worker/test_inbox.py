@@ -139,7 +139,7 @@ def test_attempts_counts_runs_in_all(desk: Desk, attempts: int, runs: int) -> No
     assert seen == list(range(1, runs + 1))
     assert desk.rows("message_id, reason, attempts", "dead_letters") == [("1", "handler_error", attempts)]
     assert desk.rows("state", "inbox") == [("d",)]
-    assert desk.rows("state", "blocked_keys") == []
+    assert desk.rows("state", "blocked_keys") == [("held",)]
 
 
 def test_many_events_are_emitted_by_the_outbox_too(desk: Desk) -> None:
@@ -259,7 +259,7 @@ def test_a_newer_version_parks_its_key_at_no_cost_until_a_worker_knows_it(desk: 
     desk.run(desk.store.inbox.wake_schema(desk.config.number))
     assert desk.retry_keys(forward_s=10) == [("1", "parked")]  # it still does not know
     assert desk.rows("state", "blocked_keys") == [("schema",)]
-    assert desk.retry_keys(forward_s=25 * 3600) == [("1", "dead"), ("2", "processed")]
+    assert desk.retry_keys(forward_s=25 * 3600) == [("1", "dead")]
     assert desk.rows("reason, attempts", "dead_letters") == [("schema", 0)]
 
 

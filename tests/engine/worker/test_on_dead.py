@@ -543,7 +543,7 @@ def test_a_handlers_own_reason_counts_only_where_it_states_a_doubt(desk: Desk, r
 
 def test_messages_whose_handler_has_not_failed_get_no_call(desk: Desk) -> None:
     failures = declare(desk, lambda event: None)
-    records = [desk.record("1"), desk.record("1", "other"), desk.record("2", body=b"{"), desk.record("3", body=b"{}")]
+    records = [desk.record("1"), desk.record("1", "other"), desk.record("2", body=b"{"), desk.record("3", "o3", body=b"{}")]
     assert desk.deliver(*records) == ["processed", "conflict", "dead", "dead"]
     assert (reports(desk), failures) == ([(reason, None, "") for reason in ("conflict", "undecodable", "schema")], [])
 

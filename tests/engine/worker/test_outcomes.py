@@ -58,7 +58,7 @@ def test_a_dead_letter_that_a_later_message_of_its_key_has_passed_is_not_given_b
         clock.now_s += 1.0
         desk.note_all(ctx)
 
-    desk.declare_batch(handler, limit=limit(running=10, by=read_tenant))
+    desk.declare_batch(handler, limit=limit(running=10, by=read_tenant), retry=Retry(then="pass"))
     desk.consumer.handle(Cancelled, batch=True)(handler)
     desk._config = replace(desk.config, gates=limit_gates(desk.consumer), batch_sizer=BatchSizer(0.05, clock))
     records = [desk.record("1", "a"), desk.record("2", "b", type="order.cancelled", version=1)]

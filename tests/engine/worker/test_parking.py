@@ -241,7 +241,7 @@ def test_a_parked_message_that_was_done_meanwhile_is_dropped_without_a_run(desk:
     assert desk.rows("id", "parked") == desk.rows("state", "blocked_keys") == []
 
 
-def test_a_letter_that_cannot_be_read_any_more_dies_and_the_key_goes_on(desk: Desk) -> None:
+def test_a_letter_that_cannot_be_read_any_more_dies_and_holds_its_key(desk: Desk) -> None:
     failing_once(desk, "1")
     desk.deliver(desk.record("1", "k"), desk.record("2", "k"))
     desk.sql(
@@ -249,7 +249,7 @@ def test_a_letter_that_cannot_be_read_any_more_dies_and_the_key_goes_on(desk: De
         c=desk.config.number,
         b=b"{",
     )
-    assert desk.retry_keys() == [("1", "dead"), ("2", "processed")]
+    assert (desk.retry_keys(), desk.rows("state", "blocked_keys")) == ([("1", "dead")], [("held",)])
     assert desk.rows("reason, attempts", "dead_letters") == [("undecodable", 1)]
 
 

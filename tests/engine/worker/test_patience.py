@@ -7,6 +7,7 @@ from datetime import timedelta
 
 import pytest
 
+from bothends import Retry
 from bothends.brokers.contract import Outgoing
 from bothends.brokers.memory import MemoryBroker, MemoryLog
 from bothends.engine.handling.transactions.start_marker import BatchStartMarker
@@ -110,7 +111,7 @@ def test_a_version_whose_gap_closes_at_the_last_moment_still_needs_a_slot(desk, 
 
 
 def test_the_wait_for_a_limit_does_not_use_up_the_schema_patience(desk):
-    limited(desk, limit(rate="1/d"), schema_patience=timedelta(hours=2))
+    limited(desk, limit(rate="1/d"), schema_patience=timedelta(hours=2), retry=Retry(then="pass"))
     desk.deliver(desk.record("a"), desk.record("b"), desk.record("newer", version=3), desk.record("newer too", version=3))
     assert after(desk, 26 * HOUR_S) == ["b"]
     desk.run(desk.store.inbox.wake_schema(desk.config.number))

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from bothends import ConfigError, ForeignJson, InvalidEvent, Permanent, Service, Tombstone, downcast, event, upcast
+from bothends import ConfigError, ForeignJson, InvalidEvent, Permanent, Retry, Service, Tombstone, downcast, event, upcast
 from bothends.base.codecs.outbox_rows import outbox_row
 from bothends.brokers import open_broker
 from bothends.core.redaction import Redactor
@@ -192,7 +192,7 @@ def test_an_upcaster_that_changes_its_argument_begins_anew_for_each_run(desk: De
 def test_a_handler_never_gets_an_event_that_is_dropped_between_two_runs(desk: Desk) -> None:
     new, seen = version(2), []
     upcast(V1, new, may_drop=True)(lambda old: None if seen else new(old.order))
-    desk.declare_batch(lambda many: seen.extend(many) or 1 / (len(many) - 2), event=new)
+    desk.declare_batch(lambda many: seen.extend(many) or 1 / (len(many) - 2), event=new, retry=Retry(then="pass"))
     assert desk.deliver(*(published(desk, id, V1("o1", Decimal(1))) for id in "12")) == ["dead", "dead"]
     assert seen == [new("o1")] * 2
 

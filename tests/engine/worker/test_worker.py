@@ -205,7 +205,7 @@ def test_without_a_supervisor_stuck_handlers_stop_the_intake_until_they_end(desk
             assert release.wait(2 * HANG_S)
         desk.note(ctx)
 
-    desk.declare(handler, timeout_s=0.1, batch_max=1, retry=Retry(attempts=1))
+    desk.declare(handler, timeout_s=0.1, batch_max=1, retry=Retry(attempts=1, then="pass"))
     publish(broker, desk, [(str(n), "stuck") for n in range(ABANDONED_MAX)])
     with working(desk, broker) as worker:
         assert until(worker.problem).startswith("too many handlers are stuck")

@@ -20,9 +20,18 @@ from bothends.stores.steps import Steps
 _STATES = ("open", "redriven", "done", "discarded")
 _FINGERPRINT_DIGITS = 16
 _OLD_COPY = ("late", "maybe_handled")
+_UNDECIDED = (
+    *("handler_error", "transient", "unavailable", "handler_timeout", "swallowed_error", "transaction_ended"),
+    *("undecodable", "schema", "worker_lost"),
+)
+"""The reasons with which a dead letter holds its key by default."""
+_IS_OLD_COPY = f"reason in {_OLD_COPY} and attempts = 0"
+_FAILED_AGAIN_LAST = f"""redrives > 0 and reason in {_UNDECIDED}
+    and changed_at >= max(case when not ({_IS_OLD_COPY}) then at end) over ()"""
 _HOLDER = f"""select id from {{s}}.dead_letters where {KEY} and state = 'open' and reason not in ('conflict', 'skipped')
         and fingerprint <> 'skipped'
-    order by reason = 'outcome_unknown' desc, reason in {_OLD_COPY} and attempts = 0, position desc limit 1"""
+    order by reason = 'outcome_unknown' desc, {_IS_OLD_COPY},
+        case when {_FAILED_AGAIN_LAST} then changed_at end desc nulls last, position desc limit 1"""
 _IDS_AT_ONCE = 500
 _COLUMNS = """d.id, c.name, d.owner, d.state, d.reason, d.fingerprint, d.error, d.source, d.message_id, d.type, d.topic,
     d.record_log, d.record_partition, d.record_offset, d.keyed, d.key, d.record_key, d.position, d.attempts, d.crashes,
@@ -333,9 +342,10 @@ def find_message_with_same_id(admin: AdminSteps, letter: DeadLetter) -> Steps[Me
 def holding(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[list[int]]:
     """Returns the id of the dead letter that blocks a held key, as a list of at most one.
 
-    No later message of the key has run since, so it is normally the latest. A dead letter with an unknown outcome takes
-    precedence, because it blocks the key even with ``then="pass"``, where later ones do not. An old copy may arrive at a held
-    key but never blocks it, so it is chosen last.
+    No later message of the key has run since, so it is normally the latest. But an earlier one that let the key pass may have
+    been redriven and have failed again after it. A dead letter with an unknown outcome takes precedence, because it blocks the
+    key even with ``then="pass"``, where later ones do not. An old copy may arrive at a held key but never blocks it, so it is
+    chosen last.
     """
     rows = yield admin.sql(_HOLDER, **queue._asdict())
     return [int(row[0]) for row in rows.rows]
