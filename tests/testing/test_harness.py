@@ -152,8 +152,8 @@ def test_a_permanent_failure_is_dead_with_its_reason(database_url: str) -> None:
         assert units(h) == 10
 
 
-def test_attempts_that_are_used_up_are_dead_and_the_key_goes_on() -> None:
-    shop = shops.make(Retry(attempts=3))
+def test_attempts_that_are_used_up_are_dead_and_with_pass_the_key_goes_on() -> None:
+    shop = shops.make(Retry(attempts=3, then="pass"))
     shop.fail = fails(3)
     with Harness(shop.orders, shop.stock) as h:
         stocked(h)

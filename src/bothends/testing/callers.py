@@ -57,12 +57,14 @@ class HarnessRequestReplyClient:
 
     def ask(self, request: RequestReplyCall) -> Any:
         if (stored := self._send(request)) is None and not request.in_handler:
-            self._settle()
+            with self._clock.waiting(request.timeout_s):
+                self._settle()
         return self._answer(request, stored)
 
     async def ask_async(self, request: RequestReplyCall) -> Any:
         if (stored := self._send(request)) is None and not request.in_handler:
-            await self._settle_async()
+            with self._clock.waiting(request.timeout_s):
+                await self._settle_async()
         return self._answer(request, stored)
 
     def _send(self, request: RequestReplyCall) -> EncodedReply | None:

@@ -5,7 +5,8 @@ That works alike on every store, and the code under test is the same as in produ
 """
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from datetime import UTC, datetime
 
 from bothends.stores import Store
@@ -42,6 +43,21 @@ class VirtualClock:
         self.jobs_s = time.time()
         """The current time as scheduled jobs see it. Only ``Harness.advance`` moves it, so no job becomes due because a test
         was slow."""
+        self._awaited_s = 0.0
+
+    @contextmanager
+    def waiting(self, seconds: float) -> Iterator[None]:
+        """Notes that the test waits for up to ``seconds`` within the block, as the caller of ``ask`` does."""
+        self._awaited_s = self.forwarded_s + seconds + _MARGIN_S
+        try:
+            yield
+        finally:
+            self._awaited_s = 0.0
+
+    @property
+    def wait_left_s(self) -> float:
+        """The seconds for which the test is still waiting, or 0."""
+        return max(0.0, self._awaited_s - self.forwarded_s)
 
     def now_s(self) -> float:
         """Returns the virtual time in Unix seconds."""

@@ -274,18 +274,21 @@ def _skip_next_wait(stage: HarnessEnvironment) -> bool:
     """Makes the next waiting message due. Returns False if none waits.
 
     A retry does not move the clock, because the attempts of one failing message would fire the test's timers and deadlines.
-    Limits and circuits are defined by the time that has passed, so a wait for them does.
+    Limits and circuits are defined by the time that has passed, so a wait for them does. So does the time for which an ``ask``
+    waits, or no request would ever time out.
     """
     # ``wait_s`` includes the retries, and is read first, so a retry that is next is never found to be later than it.
     wait_s = _shortest(*(intake.next_retry_s() for intake in stage.intakes))
     retries_s = [intake.database.next_retry_s([intake.number], outages=False) for intake in stage.intakes]
     retry_s = _shortest(*retries_s, *(database.next_retry_s([]) for database in stage.databases.values()))
-    if retry_s is not None and (wait_s is None or retry_s <= wait_s):
-        for database in stage.databases.values():
-            database.run(hasten_retries(database.store, retry_s))
-    elif wait_s is not None:
-        stage.forward(wait_s)
-    return retry_s is not None or wait_s is not None
+    if (next_s := _shortest(retry_s, wait_s)) is None:
+        return False
+    passing_s = min(next_s, stage.clock.wait_left_s) if next_s == retry_s else next_s
+    if passing_s:
+        stage.forward(passing_s)
+    for database in stage.databases.values():
+        database.run(hasten_retries(database.store, next_s - passing_s))
+    return True
 
 
 def _shortest(*waits_s: float | None) -> float | None:
