@@ -221,11 +221,12 @@ def test_postgresql_18_moves_events_too(pg18_url: str, shop_at: Callable[[str], 
     shop = shop_at(pg18_url)
     shop.owner.execute("create publication theirs for all tables")
     for gap in (0, CHILD_ROWS):
+        shop.add(shop.slow, "keyless", key=None)
         shop.add(shop.slow, "slow")
         shop.skip_numbers(gap)
         shop.overtake()
         shop.slow.commit()
-    assert (shop.order(), shop.warnings) == (["quick", "slow"] * 2, [])
+    assert (shop.order(), shop.warnings) == (["keyless", "quick", "slow"] * 2, [])
 
 
 @pytest.mark.slow

@@ -5,4 +5,4 @@ begin
     lock table {s}.outbox;
     drop trigger outbox_at_commit on {s}.outbox;
 end $$;
-drop function {s}.outbox_at_commit, {s}.outbox_move_overtaken, {s}.outbox_may_be_overtaken;
+drop function {s}.outbox_at_commit, {s}.outbox_move_overtaken;

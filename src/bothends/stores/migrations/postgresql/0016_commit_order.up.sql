@@ -9,30 +9,6 @@ alter table {s}.outbox_0 replica identity full;
 alter table {s}.outbox_1 replica identity full;
 alter table {s}.outbox_2 replica identity full;
 
--- Returns false if no event of this transaction from p_first on was overtaken, and true if one was or if that takes longer to
--- find out. Most commits call it, so its plans are kept, and the settings make them fit any size of the table. A kept plan
--- for the parent would lock every child until the commit is on disk, and relays could not truncate any.
-create function {s}.outbox_may_be_overtaken(p_first bigint, p_last bigint) returns boolean language plpgsql
-set enable_seqscan = off set enable_bitmapscan = off set enable_hashagg = off set jit = off
-set plan_cache_mode = force_generic_plan as $$
-declare
-    v_me xid8 := pg_current_xact_id();
-begin
-    if p_last - p_first > 1000 or p_first / 1048576 <> p_last / 1048576 then
-        return true;
-    elsif (p_first / 1048576) % 3 = 0 then
-        perform from {s}.outbox_0 where seq between p_first and p_last and key is not null and deliver_at is null
-        group by key, topic having min(seq) filter (where xid = v_me) < max(seq) filter (where xid <> v_me);
-    elsif (p_first / 1048576) % 3 = 1 then
-        perform from {s}.outbox_1 where seq between p_first and p_last and key is not null and deliver_at is null
-        group by key, topic having min(seq) filter (where xid = v_me) < max(seq) filter (where xid <> v_me);
-    else
-        perform from {s}.outbox_2 where seq between p_first and p_last and key is not null and deliver_at is null
-        group by key, topic having min(seq) filter (where xid = v_me) < max(seq) filter (where xid <> v_me);
-    end if;
-    return found;
-end $$;
-
 -- Gives new numbers to this transaction's events from p_first on whose keys were overtaken. Each statement is planned with
 -- its values, so that it locks only the children that have numbers from p_first to p_last.
 create function {s}.outbox_move_overtaken(p_first bigint, p_last bigint) returns void language plpgsql
@@ -63,9 +39,11 @@ begin
     end if;
 end $$;
 
--- Runs as the tables' owner, since a role that adds events may not delete any. It never fails the application's COMMIT.
+-- Runs with its owner's rights, since a role that adds events may not delete any. It never fails the application's COMMIT.
+-- Most commits end after a quick look for a shared key. Its plans are kept, and the settings make them fit any size of the
+-- table. A kept plan for the parent would lock every child until the commit is on disk, and relays could not truncate any.
 create function {s}.outbox_at_commit() returns trigger language plpgsql security definer
-set search_path = pg_catalog, pg_temp as $$
+set search_path = pg_catalog, pg_temp set enable_seqscan = off set plan_cache_mode = force_generic_plan as $$
 declare
     v_last bigint;
     v_reset text;
@@ -74,23 +52,38 @@ begin
         v_last := pg_sequence_last_value('{s}.outbox_seq');
         -- An old snapshot cannot see newer events, and its update of a contested row has failed already.
         if v_last > new.seq and current_setting('transaction_isolation') like 'read %' then
-            if {s}.outbox_may_be_overtaken(new.seq, v_last) then
+            if v_last - new.seq > 1000 or new.seq / 1048576 <> v_last / 1048576 then
+                found := true;
+            elsif (new.seq / 1048576) % 3 = 0 then
+                perform from {s}.outbox_0 where seq between new.seq and v_last and xid <> new.xid and key = any (array(
+                    select key from {s}.outbox_0 where seq between new.seq and v_last and xid = new.xid)) limit 1;
+            elsif (new.seq / 1048576) % 3 = 1 then
+                perform from {s}.outbox_1 where seq between new.seq and v_last and xid <> new.xid and key = any (array(
+                    select key from {s}.outbox_1 where seq between new.seq and v_last and xid = new.xid)) limit 1;
+            else
+                perform from {s}.outbox_2 where seq between new.seq and v_last and xid <> new.xid and key = any (array(
+                    select key from {s}.outbox_2 where seq between new.seq and v_last and xid = new.xid)) limit 1;
+            end if;
+            if found then
                 perform {s}.outbox_move_overtaken(new.seq, v_last);
             end if;
         end if;
     exception when others then
         raise warning 'bothends could not put the events of this transaction in commit order: %', sqlerrm;
     end;
-    -- SET CONSTRAINTS may have fired the trigger early, and more events may follow.
-    v_reset := set_config('bothends.ordered', replace(current_setting('bothends.ordered', true), '{s}', ''), true);
+    v_reset := set_config(tg_argv[0], '', true);  -- SET CONSTRAINTS may have fired it early, and more events may follow
     return null;
 end $$;
 revoke execute on function {s}.outbox_at_commit from public;
 
--- The trigger is queued only for a transaction's first event that has a place in the order. The setting bothends.ordered
--- lists the schemas for which it is queued. A rollback to a savepoint undoes both together.
-create constraint trigger outbox_at_commit after insert on {s}.outbox deferrable initially deferred for each row
-when (case when new.key is null or new.deliver_at is not null or strpos(current_setting('bothends.ordered', true), '{s}') > 0
-    then false
-    else set_config('bothends.ordered', concat(current_setting('bothends.ordered', true), '{s}'), true) is not null end)
-execute function {s}.outbox_at_commit();
+-- The trigger is queued only for a transaction's first event with a key. A setting, of which each schema has its own, records
+-- that, and a rollback to a savepoint undoes both together. Each INSERT parses the condition anew, so it is as short as it
+-- can be. PostgreSQL evaluates it from left to right.
+do $$
+declare
+    queued constant text := quote_literal('bothends.ordered_' || md5('{s}'));
+begin
+    execute 'create constraint trigger outbox_at_commit after insert on {s}.outbox deferrable initially deferred for each row '
+        || 'when (new.key is not null and current_setting(' || queued || ', true) is distinct from set_config(' || queued
+        || ', ''on'', true)) execute function {s}.outbox_at_commit(' || queued || ')';
+end $$;
