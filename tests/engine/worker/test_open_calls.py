@@ -138,15 +138,16 @@ def test_a_held_call_needs_a_decision_and_counts_as_one_call(shop):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("last", [Permanent("550"), TimeoutError(), NotSent("refused")])
-def test_a_command_that_dies_in_a_repeat_is_held_and_an_event_is_not(shop, last):
+def test_a_command_that_dies_in_a_repeat_has_an_unknown_outcome_and_an_event_keeps_its_reason(shop, last):
     shop.declare(charging(shop, Provider(TimeoutError(), last), "repeat"))
     shop.deliver(shop.desk.record("event", "a"))
     shop.retry(2)
-    assert shop.ending() in ((["permanent"], []), (["handler_error"], []))
+    assert shop.ending() in ((["permanent"], []), (["handler_error"], ["held"]))
+    held_before = shop.ending()[1]
     shop.declare(charging(shop, Provider(TimeoutError(), last), "repeat"), as_command=True)
     shop.deliver(shop.desk.record("command", "b"))
     shop.retry(2)
-    assert ("outcome_unknown" in shop.ending()[0], shop.ending()[1]) == (True, ["held"])
+    assert ("outcome_unknown" in shop.ending()[0], shop.ending()[1]) == (True, [*held_before, "held"])
 
 
 @pytest.mark.slow

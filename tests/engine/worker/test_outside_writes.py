@@ -273,7 +273,7 @@ def test_a_write_that_a_once_call_has_lost_is_not_skipped_by_a_retry(desk, engin
             connection.execute(ADD)
 
     desk.declare(lambda placed, ctx: ctx.once("archive", archive, result=type(None)), effects=True)
-    assert desk.deliver(desk.record("1", "a")) == ["dead"]
+    assert desk.deliver(desk.record("1", "a"), desk.record("2", "a")) == ["dead", "parked"]
 
 
 def test_another_thread_may_commit_after_the_handler_has_returned(desk, engine):

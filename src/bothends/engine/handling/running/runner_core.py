@@ -15,7 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from bothends.base.contexts import RUNNING
-from bothends.core.consuming import members_of
+from bothends.core.consuming import as_bug, members_of
 from bothends.engine.handling.running.earlier_runs import EarlierRuns
 from bothends.engine.handling.running.effects_scope import EffectsHandlerScope
 from bothends.engine.handling.running.handler_scope import BatchContextBackend, HandlerScope, OnDeadScope
@@ -187,7 +187,7 @@ class HandlerRunnerBase[K: Connection | AsyncConnection](HandlerConnectionManage
             "ctx.session (for Flask's db.session, call bothends.flask.install), or commit or roll back that session yourself"
         )
         # If the write was made in a ``ctx.once`` call, a retry would skip that call and succeed without the write.
-        error = Permanent(text) if isinstance(scope, EffectsHandlerScope) else ConfigError(text)
+        error = as_bug(Permanent(text)) if isinstance(scope, EffectsHandlerScope) else ConfigError(text)
         roll_back = writes.roll_back_async if self.is_async else writes.roll_back
         failure = yield partial(self._run_user_code, roll_back, OrmAdapter(), deliveries)
         return raised if raised is not None else with_cause(error, failure)
