@@ -22,7 +22,7 @@ _FINGERPRINT_DIGITS = 16
 _OLD_COPY = ("late", "maybe_handled")
 _UNDECIDED = (
     *("handler_error", "transient", "unavailable", "handler_timeout", "swallowed_error", "transaction_ended"),
-    *("undecodable", "schema", "worker_lost"),
+    *("undecodable", "schema", "worker_lost", "saga_state"),
 )
 """The reasons with which a dead letter holds its key by default."""
 _IS_OLD_COPY = f"reason in {_OLD_COPY} and attempts = 0"

@@ -172,7 +172,7 @@ class ConsumerRuntime:
         return self.retry if handler is None or handler.retry is None else handler.retry
 
     def reports_failure(self, delivery: Delivery) -> bool:
-        """Returns whether the message is a request whose caller, a saga or ``ask``, is told if it becomes a dead letter."""
+        """Returns whether the message is a request whose caller is told if it becomes a dead letter."""
         return delivery.is_command and can_reply(dict(delivery.record.headers), self.consumer.reply_to)
 
     def holds_undecoded(self, delivery: Delivery) -> bool:
