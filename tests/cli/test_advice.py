@@ -49,7 +49,8 @@ def test_status_says_what_the_return_of_a_forgotten_consumer_repeats(bothends: C
 def test_forget_says_what_a_return_repeats_even_if_it_does_not_ask(bothends: Cli, options: list[str], status: int) -> None:
     bothends("consumers", "forget", LOYALTY, *options, status=status)
     assert f"if a later release declares {LOYALTY} again" in bothends.err
-    assert f"handles the events that its topics retain {TWICE}" in bothends.err
+    assert "it continues where it stopped" in bothends.err
+    assert TWICE in bothends.err
 
 
 @pytest.mark.parametrize(

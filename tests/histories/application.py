@@ -112,7 +112,7 @@ def declare(release, urls, failures, runs, provider):
     for one in release.consumers:
         consumer = module.stock.consumer(
             one.name,
-            start=one.start,
+            start=None if one.start == "earliest" else one.start,
             aliases=[one.first_name] if one.is_renamed else [],
             inbox=one.inbox,
             inbox_keep=timedelta(seconds=INBOX_KEEP_S) if one.inbox else None,

@@ -140,6 +140,11 @@ def gets_an_inbox(world, consumer):
     _repeat(world, Excuse.WAITING_REPEAT, set(effects_of(parked, consumer.handlers)).intersection(world.effects()))
 
 
+def forgotten(world, consumer):
+    """Nothing is given up, but the inbox no longer has the earlier events, which matters to ``RESET_BACKWARDS``."""
+    world.sql("stock", f"update effects set has_inbox = 0 where consumer = '{consumer.first_name}'")
+
+
 def _repeat(world, excuse, effects):
     world.ledger.repeats.update(effects)
     world.ledger.repeated_by.update([excuse] if effects else [])

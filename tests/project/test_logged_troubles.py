@@ -92,6 +92,7 @@ PASSING = {
     "frozen_worker_ended",
     "handler_holds_sqlite",
     "handler_still_running",
+    "events_expired_while_forgotten",
     "job_runs_missed",
     "leases_not_renewed",
     "long_run_not_noted",

@@ -6,7 +6,9 @@ from typing import Any
 
 from bothends.admin import replays
 from bothends.admin.console import AdminSession
+from bothends.admin.last_position import last_position
 from bothends.admin.left_behind import REMEDY, describe_owed, is_replaced
+from bothends.core import consequences
 from bothends.core.display import amount
 from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
 from bothends.engine.repairs.errors import OperatorCommandRefused
@@ -28,11 +30,11 @@ from bothends.stores.steps import Steps
 __all__ = [
     "count_rows_by_kind",
     "consumers",
+    "describe_return",
     "detach",
     "forget",
     "forgettable",
     "of_worker",
-    "repeats_after_forget",
     "set_paused",
     "unhandled_work",
     "unread_retries",
@@ -143,7 +145,9 @@ def unhandled_work(name: str, counts: Mapping[str, int | None], owed: Mapping[Fu
     return None
 
 
-def repeats_after_forget(console: AdminSession, service: Service, name: str, row: StoredConsumer | None) -> str:
+def describe_return(
+    console: AdminSession, service: Service, name: str, row: StoredConsumer | None, *, has_foreign_group: bool
+) -> str:
     """Describes what would be repeated or missed if a consumer came back after it was forgotten. ``row`` is None for a consumer
     group that only the broker knows."""
     if row is None:
@@ -153,12 +157,31 @@ def repeats_after_forget(console: AdminSession, service: Service, name: str, row
     returns = f"if a later release declares {name} again, as after a rollback,"
     if not row.topics:
         return f"{returns} it counts as a new job, and its scheduled times in between are skipped"
-    if console.has_positions(service):
+    if not console.has_positions(service):
         return (
-            f"{returns} it has an empty inbox, and handles the events that its topics retain a second time; to prevent that, "
-            "declare it with start= set to the time at which it stopped, which skips every earlier event, handled or not"
+            f"{returns} it misses the events that were published in between, and its empty inbox does not recognise "
+            "duplicates of earlier ones"
         )
-    return f"{returns} it misses the events that were published in between, and handles any resent event a second time"
+    if has_foreign_group:
+        return f"{returns} it has an empty inbox and no position of its own, so it can handle old events a second time"
+    database = console.database(service)
+    admin = database.store.admin
+    broker = console.broker_or_none(service)
+    if broker is not None and (unknown := last_position(database, broker, row).unknown):
+        return f"{returns} it must set start=, because its position in {unknown[0]!r} is no longer known"
+    parts = [
+        f"{returns} it continues where it stopped, as far as the broker still retains the events",
+        "With start=, it begins there instead, and its empty inbox lets it handle old events a second time",
+    ]
+    counts = database.ask(count_rows_by_kind(admin, row.id))
+    if counts["parked"] or counts["dead"] or counts.get("sagas"):
+        parts.append("Its parked messages, dead letters and saga instances do not come back")
+    if database.ask(consumer_rows.has_versions(admin, row.id)):
+        parts.append(
+            "The versions of sequence= are deleted, so each entity's next event waits for a gap that `bothends keys advance` "
+            f"closes ({consequences.ADVANCE})"
+        )
+    return ". ".join(parts)
 
 
 def forget(admin: AdminSteps, name: str, actor: AuditActor, *, unhandled: bool = False) -> Steps[None]:
@@ -224,7 +247,4 @@ def _of_renamed_service(console: AdminSession, name: str) -> tuple[Service, Stor
 
 
 def _still_declared(console: AdminSession, name: str) -> ConfigError:
-    return ConfigError(
-        f"{name} is declared in {console.app.name}, and would handle every event again at its next start: remove it from the "
-        "code first"
-    )
+    return ConfigError(f"{name} is declared in {console.app.name}, and would lose its inbox: remove it from the code first")

@@ -12,10 +12,10 @@ from bothends.admin import open_calls
 from bothends.admin.console import actor, console
 from bothends.admin.consumers import of_worker
 from bothends.admin.keys import receiver_of
+from bothends.admin.last_position import remove_group
 from bothends.admin.left_behind import left_by, read_all
 from bothends.admin.purge import PurgeStatistics, purge_forgotten
 from bothends.admin.queues import left_behind
-from bothends.admin.topics import forget_manifests
 from bothends.base.config.urls import mask
 from bothends.cli.options import AppOption, By, ConsumerName, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, fields, note, note_open_calls, progress, say, table
@@ -163,9 +163,10 @@ def forget_(
     """Remove a consumer that the code no longer declares.
 
     This deletes the consumer's inbox rows, parked messages, dead letters and records of external calls, and its consumer group
-    with the offsets. The events that it emitted and the audit log are kept. Stop the consumer's workers first.
+    or queues at the broker. The events that it emitted and the audit log are kept. Stop the consumer's workers first.
 
-    If a later release declares the consumer again, as after a rollback, it handles the retained events a second time.
+    The consumer's last position is kept in the database. If a later release declares the consumer again without start=, as
+    after a rollback, it continues there. On a queue broker, it misses the events that were published in between.
     """
     with console(app_) as app_console:
         service, row = operations.forgettable(app_console, consumer)
@@ -187,7 +188,7 @@ def forget_(
         if queued is None:
             report["stays"] = f"{stays}; if this database has replaced the other one, add --adopt"
         note_open_calls([] if row is None else database.ask(open_calls.of_consumer(database.store.admin, row.id)))
-        note(operations.repeats_after_forget(app_console, service, name, row))
+        note(operations.describe_return(app_console, service, name, row, has_foreign_group=queued is None))
         refusal = operations.unhandled_work(name, counts, owed) if counts and not unhandled else None
         if dry_run:
             report["refusal"] = refusal and hint(refusal)
@@ -202,9 +203,10 @@ def forget_(
         ask(f"{warning}Forget {name}" + "".join(f", {count} {kind}" for kind, count in counts.items() if count) + "?", yes)
         # Leave the broker alone in three cases: a job reads no topic, the group of an application's own consumer loop belongs
         # to that application, and the group of a copied database belongs to the original.
-        if row is None or (row.topics and queued is not None):
+        if row is None:
             app_console.broker(service).forget(group)
-            forget_manifests(app_console.broker(service), group, () if row is None else row.topics)
+        elif row.topics and queued is not None:
+            remove_group(database, app_console.broker(service), row)
         if row is not None:
             database.transact(lambda: operations.forget(database.store.admin, name, actor(by, reason), unhandled=unhandled))
             purge_forgotten(database.connection, database.store.admin, purged=PurgeStatistics())

@@ -5,8 +5,8 @@ therefore name the consequence.
 """
 
 FORGET = (
-    "Forgetting a consumer deletes its inbox: if a later release declares it again, as after a rollback, it handles the "
-    "retained events a second time"
+    "Forgetting a consumer deletes its inbox and its waiting messages: if a later release declares it again, it misses the "
+    "events that the broker has not retained, and with start= it can handle old events a second time"
 )
 """Follows ``consumers forget``."""
 REWIND = (

@@ -96,6 +96,7 @@ class Consumer:
     runbook: str | None
     retry: Retry
     start: Literal["earliest", "latest"] | datetime
+    sets_start: bool
     timeout_s: float
     format: ForeignJson | None
     aliases: tuple[str, ...]
@@ -432,7 +433,7 @@ class Service:
         owner: str | None = None,
         runbook: str | None = None,
         retry: Retry = Retry(),
-        start: Literal["earliest", "latest"] | datetime = "earliest",
+        start: Literal["earliest", "latest"] | datetime | None = None,
         timeout_s: float = 30.0,
         format: ForeignJson | None = None,
         aliases: Sequence[str] = (),
@@ -464,6 +465,7 @@ class Service:
             retry: When a failed message is retried, and what happens to its key when the message becomes a dead letter. By
                 default a message gets 12 attempts in about 16 minutes, and then holds its key.
             start: Where a consumer without a stored position begins: ``earliest``, ``latest``, or a time with a time zone.
+                By default, a new consumer begins with the earliest event, and a forgotten one where it had stopped.
             timeout_s: The time limit for one handler call in seconds, above 0 and at most 86,400.
             format: The JSON envelope of producers that do not use CloudEvents.
             aliases: Former names of this consumer, whose inbox and consumer group it keeps: ``"stock"``, or with service and
@@ -511,7 +513,8 @@ class Service:
             runbook=runbook,
             retry=retry.with_defaults(CONSUMER_ATTEMPTS, "default" if ordered and gap != "pass" else "pass"),
             has_default_attempts=retry.attempts == "default",
-            start=start,
+            start="earliest" if start is None else start,
+            sets_start=start is not None,
             format=format,
             declared_topics=None if topic is None else names_of(topic),
             timeout_s=float(timeout_s),
@@ -685,7 +688,7 @@ class Service:
         owner: str | None = None,
         runbook: str | None = None,
         retry: Retry = Retry(),
-        start: Literal["earliest", "latest"] | datetime = "earliest",
+        start: Literal["earliest", "latest"] | datetime | None = None,
         aliases: Sequence[str] = (),
         inbox_keep: timedelta | Literal["forever"] | None = None,
         alert_late_s: float | None = None,

@@ -37,6 +37,7 @@ _FIELDS = _REPORTS | {
     meta.RECOVERED: _array_starting_with(float, list[int]),
     meta.REPLAY: _array_starting_with(str, str, bool),
     meta.RETIRED: _array_starting_with(),
+    meta.POSITION: _array_starting_with(list[str], dict[str, tuple[str, dict[str, int]]], list[str], list[tuple[str, str]]),
     meta.RESTORED: _array_starting_with(int, object, float),
 }
 """The type that a row's JSON must match, by the prefix of the row's name."""

@@ -61,6 +61,8 @@ LIMIT: Final = "limit:"
 """Followed by a limit's name. The row holds an operator's override, as a JSON object."""
 RETIRED: Final = "retired:"
 """Followed by an event type. The timestamped row says that a consumer with a handler for it was removed."""
+POSITION: Final = "position:"
+"""Followed by a forgotten consumer's name. The timestamped row says where it stopped."""
 
 # Prefixes that a consumer's number follows. These rows are removed with the consumer: see ``consumer_patterns``.
 

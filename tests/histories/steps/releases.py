@@ -105,6 +105,22 @@ def remove_consumer(world):
 
 
 @step
+def forget_and_bring_back(world):
+    """A rollback removes a consumer, an operator forgets it, and the next release declares it again."""
+    consumer = world.release.consumer("mails")
+    require(world.ground.has_positions and consumer and consumer.handlers == ("thank",) and not consumer.is_renamed)
+    require("mails" not in world.paused)
+    repairs.repair(world)  # the backlog, parked messages, dead letters and missing events
+    world.stop(relay=False)
+    before = world.release
+    world.declare(before.without_handler("thank"))
+    if world.change("consumers", "forget", consumer.full_name) is not None:
+        excuses.forgotten(world, consumer)
+    world.declare(before)
+    world.start(relay=False)
+
+
+@step
 def rename_consumer(world):
     consumer = world.release.consumer("orders")
     require(not consumer.is_renamed)

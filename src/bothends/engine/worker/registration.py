@@ -3,7 +3,8 @@
 The poll thread does this, together with the other starting workers of the process (``joint_start.py``).
 
 A declared consumer continues the row of the table ``consumers`` that has its name or an alias. A new name is refused if it
-would accidentally make the consumer start from the beginning.
+would accidentally make the consumer start from the beginning. A forgotten consumer that returns gets a new row, and the
+position that was kept for it (``returning.py``).
 """
 
 from __future__ import annotations
@@ -28,17 +29,19 @@ from bothends.engine.worker.hooks import LegacyMessageIdScheme, WorkerFeatureHoo
 from bothends.engine.worker.joint_start import FROZEN_S, LOCK_S, StartingWorker, StartStage
 from bothends.engine.worker.maintenance import process_name
 from bothends.engine.worker.moved_handlers import check_moves, declared_as, handler_names
+from bothends.engine.worker.returning import restore_position
 from bothends.engine.worker.stall_detector import note_start
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.service import Consumer
 from bothends.service.assumed_topic import warn_of_assumed_topic
 from bothends.service.verifiable import cannot_verify
-from bothends.stores import Store, schema, worker_types
+from bothends.stores import Store, kept_positions, schema, worker_types
 from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.common.sequences import after_absence
 from bothends.stores.consumers import StoredConsumer, by_name, has_inbox_rows, recorded
 from bothends.stores.coverage import LostOffsetReplayRange, has_unverified_events, note_no_inbox, note_recovery, recoveries
 from bothends.stores.inbox_types import ConsumerRow
+from bothends.stores.kept_positions import KeptPosition
 from bothends.stores.operations import replay_rows
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs
@@ -187,6 +190,11 @@ def register(
             # Claim the group before anything is recorded, because another database may own it.
             broker.claim(group, database, adopt=adopt)
             start.note_step()
+        kept = None
+        if known is None and consumer.topics:
+            kept = start.read(kept_positions.find(store.admin, {name, *consumer.former_names(prefix)}), connection)
+        if kept is not None and broker.features.positions and not consumer.sets_start:
+            restore_position(consumer, broker, group, kept, start.note_step)
         if known is not None:
             # Migrate before the topics are recorded, because ``status`` counts the lag of the old retry topics until then.
             upgrade = features.upgrade(
@@ -197,7 +205,7 @@ def register(
             inherited = upgrade.inherited()
         periods = HandlerActivePeriodRecorder(store.admin, consumer, prefix, known, rows)
         periods.read_broker_positions(broker, group, start, connection)
-        record = partial(_record_consumer, consumer, store, prefix, database.id, adopt, find, periods)
+        record = partial(_record_consumer, consumer, store, prefix, database.id, adopt, find, periods, kept)
         # A consumer that takes a new name must see the other registrations, because one of them may take the same row.
         keeps_name = not consumer.aliases if known is None else known.name == name
         row = start.write(StartStage.REGISTER, partial(record, is_alone=False), connection) if keeps_name else None
@@ -222,6 +230,7 @@ def _record_consumer(
     adopt: bool,
     find: Callable[[list[StoredConsumer]], StoredConsumer | None],
     periods: HandlerActivePeriodRecorder,
+    kept: KeptPosition | None,
     *,
     is_alone: bool,
 ) -> Steps[ConsumerRow]:
@@ -239,6 +248,10 @@ def _record_consumer(
         adopt=adopt,
         find=find,
     )
+    if kept is not None:
+        if not consumer.sets_start:
+            yield from kept_positions.hand_over(store.admin, kept, row.id)
+        yield from kept_positions.delete(store.admin, kept)
     if consumer.topics:
         yield from periods.record_periods(row.id, is_alone=is_alone)
         yield from worker_types.note_first_starts(store.admin, store.inbox, row.id, consumer.handlers)

@@ -85,6 +85,11 @@ def count_rows_by_kind(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]
     return counts | ({"missing": lost.rows[0][0]} if lost.rows[0][0] else {})
 
 
+def has_versions(admin: AdminSteps, consumer: int) -> Steps[bool]:
+    """Returns whether the consumer has recorded the version of any entity, for ``sequence=``."""
+    return bool((yield admin.sql("select 1 from {s}.sequences where consumer = :id limit 1", id=consumer)).rows)
+
+
 def mark_forgotten(admin: AdminSteps, consumer: int) -> Steps[None]:
     """Marks a consumer as removed, by clearing its names and its service. The purge then deletes its rows. Runs in the caller's
     transaction."""
