@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import sqlite3
 import threading
@@ -119,6 +120,33 @@ def calling(once: bool) -> Service:
         await db.execute("update stock set units = units - 1")
 
     return service
+
+
+def test_an_event_that_another_task_emits_for_a_call_is_a_finding() -> None:
+    service = Service("handing-over")
+
+    @service.consumer("tell").handle(Paid, effects=True)
+    async def tell(paid: Paid, ctx: AsyncContext[aiosqlite.Connection]) -> None:
+        told = asyncio.Event()
+
+        async def announce() -> None:
+            await told.wait()
+            ctx.emit(StockMoved(paid.order, 1))
+
+        async def call(key: str) -> str:
+            told.set()
+            await announcing
+            return await desk.tell(paid.order, key)
+
+        announcing = asyncio.create_task(announce())
+        await ctx.once("tell", call, result=str)
+        announcing.cancel()
+        db = await ctx.begin()
+        await db.execute("update stock set units = units - 1")
+
+    report = explore(service, [ONE], start=tables)
+    assert report.findings
+    assert "after ctx.once" in str(report)
 
 
 def test_a_call_of_a_coroutine_with_once() -> None:

@@ -123,7 +123,6 @@ WARNINGS = {
     "handlers_wait_for_lock",
     "manifest_unreadable",
     "not_purged",
-    "not_stored_with_call",
     "workers_not_watched",
 }
 """Lasting warnings that keep no message waiting. ``health`` shows each under its own name, and stays green."""

@@ -364,15 +364,6 @@ SECTIONS: dict[str, tuple[ProblemKind, ...]] = {
             alert="never",
         ),
         ProblemKind(
-            "not_stored_with_call",
-            "A retry lacks an event or reply that another thread or asyncio task added [during a `ctx.once` "
-            "call](external-calls.md#events-inside-ctxonce).",
-            "If that thread works for the call, emit the event after `ctx.once` instead, and add the missing events. The "
-            "warning lasts for a day.",
-            level="warning",
-            alert="never",
-        ),
-        ProblemKind(
             "not_purged",
             "A worker could not delete expired rows, so the tables grow.",
             "Look for `not_purged` in the worker's log, or run `bothends purge`.",

@@ -25,6 +25,15 @@ class UnresolvedCall(OutcomeUnknown):
     function. Unlike a call that is held, it does not need an operator's decision before a redrive."""
 
 
+class EventsNotEmittedAgain(OutcomeUnknown):
+    """A retry has ended without an event that another thread may have emitted for the function of a completed call."""
+
+
+def lacks_events(error: str) -> bool:
+    """Returns whether a stored error describes an ``EventsNotEmittedAgain``."""
+    return error.startswith(f"{EventsNotEmittedAgain.__name__}:")
+
+
 def needs_decision(reason: str, error: str) -> bool:
     """Returns whether a dead letter with this reason and error can be redriven only with decisions about its open calls."""
     return reason == "outcome_unknown" and not error.startswith(f"{UnresolvedCall.__name__}:")

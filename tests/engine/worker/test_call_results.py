@@ -16,17 +16,18 @@ from multiprocessing import get_context
 from multiprocessing.pool import ThreadPool
 from unittest.mock import patch
 
+import msgspec
 import pytest
 
-from bothends import NotSent, Retry, Transient
+from bothends import NotSent, Permanent, Retry, Transient
 from bothends.base.codecs.call_outputs import decode_outputs
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
 from bothends.stores.steps import Sql
 from tests.engine.worker.calling import Provider, Shop
-from tests.engine.worker.conftest import TOPIC, Booked
+from tests.engine.worker.conftest import TOPIC, Booked, Placed
 from tests.engine.worker.test_handlers_settings import POSTGRESQL
-from tests.engine.worker.test_open_calls import HANDLED
+from tests.engine.worker.test_open_calls import HANDLED, HELD, redriven
 from tests.engine.worker.working import move_loop_clock, publish, time_out, working
 from tests.waiting import HANG_S, until
 
@@ -78,7 +79,7 @@ def test_events_of_the_function_are_added_again_under_their_ids(shop, on_a_threa
 
 
 @pytest.mark.parametrize("differs", [False, True], ids=["equal", "differs between attempts"])
-def test_an_event_of_the_handlers_own_thread_is_not_doubled_by_a_call_that_ran_meanwhile(desk, differs, caplog):
+def test_an_event_of_the_handlers_own_thread_is_not_doubled_by_a_call_that_ran_meanwhile(desk, differs):
     def handler(_, ctx):
         event = Booked(f"side {ctx.attempt if differs else 2}")
         with ThreadPoolExecutor(1) as pool:
@@ -93,13 +94,12 @@ def test_an_event_of_the_handlers_own_thread_is_not_doubled_by_a_call_that_ran_m
     shop.deliver()
     shop.retry()
     assert [key for key, _ in published(desk)] == ["side 2"]
-    assert sum("not_stored_with_call" in line for line in caplog.messages) == differs
-    assert desk.config.missing_events.is_due(0) == differs
+    assert shop.ending() == HANDLED
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("starter", ["thread", "thread of a thread", "new pool", "running pool", "callback", "ThreadPool"])
-def test_equal_events_inside_and_after_a_call_stay_two_on_any_thread(desk, starter, caplog, monkeypatch):
+def test_equal_events_inside_and_after_a_call_stay_two_on_any_thread(desk, starter, monkeypatch):
     # With the default start method, even a pool of threads starts a process that stays until Python ends.
     monkeypatch.setattr("multiprocessing.pool.get_context", lambda: get_context("fork"))
 
@@ -136,7 +136,6 @@ def test_equal_events_inside_and_after_a_call_stay_two_on_any_thread(desk, start
     shop.deliver()
     shop.retry()
     assert [key for key, _ in published(desk)] == ["same", "same"]
-    assert not any("not_stored_with_call" in line for line in caplog.messages)
 
 
 @contextmanager
@@ -189,10 +188,9 @@ def test_an_event_that_the_function_has_handed_over_is_added_again(desk, way, be
     shop.retry(2)
     assert [key for key, _ in published(desk)] == ["same", "same", "other", "after"]
     assert [id for _, id in published(desk)][1:3] == ids
-    assert not desk.config.missing_events.is_due(0)
 
 
-def test_an_event_that_the_function_has_put_on_an_asyncio_queue_is_reported(desk):
+def test_an_event_that_the_function_has_put_on_an_asyncio_queue_is_not_lost(desk):
     async def handler(_, ctx):
         jobs = asyncio.Queue()
 
@@ -206,13 +204,8 @@ def test_an_event_that_the_function_has_put_on_an_asyncio_queue_is_reported(desk
             await jobs.join()
             return "label"
 
-        async def step(name):  # a task that makes calls itself is part of the handler
-            await ctx.once(name, (lambda key: asyncio.sleep(0, "done")) if name == "quick" else buy, result=str)
-            if ctx.attempt == 1:
-                ctx.emit(Booked("only in the first attempt"))
-
         server = asyncio.create_task(serve())
-        await asyncio.gather(step("quick"), step("label"))
+        await ctx.once("label", buy, result=str)
         server.cancel()
         if ctx.attempt == 1:
             raise Transient("a later step fails")
@@ -220,7 +213,7 @@ def test_an_event_that_the_function_has_put_on_an_asyncio_queue_is_reported(desk
     shop = Shop(desk.declare(handler, effects=True), is_async=True)
     shop.deliver()
     shop.retry()
-    assert (published(desk), desk.config.missing_events.is_due(0)) == ([], True)
+    assert (published(desk), shop.ending()) == ([], HELD)
 
 
 @pytest.mark.slow
@@ -244,7 +237,6 @@ def test_an_event_is_not_doubled_if_its_thread_shares_a_pool_of_clients_with_the
     shop.deliver()
     shop.retry()
     assert [key for key, _ in published(desk)] == ["side"]
-    assert not desk.config.missing_events.is_due(0)
 
 
 @pytest.mark.slow
@@ -264,13 +256,13 @@ def test_a_missing_event_is_reported_although_an_equal_one_follows(desk, emitter
     shop = Shop(desk.declare(handler, effects=True), is_async=False)
     shop.deliver()
     shop.retry()
-    assert [key for key, _ in published(desk)] == ["same"]
-    assert desk.config.missing_events.is_due(0)
+    assert [key for key, _ in published(desk)] == []
+    assert shop.ending() == HELD
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("retry_emits", [None, "in stock", "sold out"])
-def test_an_unrelated_threads_event_is_never_added_but_reported_if_the_retry_lacks_it(desk, retry_emits):
+def test_an_unrelated_threads_event_is_never_added_but_its_type_is_required_of_the_retry(desk, retry_emits):
     def handler(_, ctx):
         name = "in stock" if ctx.attempt == 1 else retry_emits
         ctx.emit(Booked("in stock"))
@@ -285,8 +277,167 @@ def test_an_unrelated_threads_event_is_never_added_but_reported_if_the_retry_lac
     shop = Shop(desk.declare(handler, effects=True), is_async=False)
     shop.deliver()
     shop.retry()
-    assert [key for key, _ in published(desk)] == ["in stock", *filter(None, [retry_emits])]
-    assert desk.config.missing_events.is_due(0) == (retry_emits != "in stock")
+    assert [key for key, _ in published(desk)] == (["in stock", retry_emits] if retry_emits else [])
+    assert shop.ending() == (HANDLED if retry_emits else HELD)
+
+
+def handing_over(desk, after):
+    """Declares a handler whose call emits through a queue, and which then calls ``after(ctx)``."""
+
+    def handler(_, ctx):
+        with job_queue() as hand_over:
+            ctx.once("label", lambda key: hand_over(partial(ctx.emit, Booked("inside"))) or "label", result=str)
+        after(ctx)
+
+    return Shop(desk.declare(handler, effects=True), is_async=False)
+
+
+def fails_first(ctx):
+    if ctx.attempt == 1:
+        raise Transient("a later step fails")
+
+
+def test_a_retry_without_the_event_of_another_thread_is_a_dead_letter_until_it_is_redriven(desk):
+    def write(ctx):
+        ctx.begin()
+        desk.note(ctx)
+        fails_first(ctx)
+
+    shop = handing_over(desk, write)
+    told = []
+    desk.consumer.on_dead(Placed)(lambda event, ctx: told.append(event))
+    shop.deliver()
+    shop.retry()
+    assert (shop.ending(), desk.effects(), told) == (HELD, [], [])
+    [(error,)] = desk.rows("error", "dead_letters")
+    assert all(part in error for part in ("booked", "'label'", "after ctx.once"))
+    redriven(shop)
+    shop.retry()
+    assert (shop.ending(), desk.effects(), published(desk)) == (HANDLED, ["1"], [])
+
+
+@pytest.mark.slow
+def test_the_redrive_of_another_failure_does_not_accept_a_missing_event(desk):
+    def refuse(ctx):
+        raise Permanent("a bug")
+
+    handing_over(desk, refuse).deliver()
+    redriven(shop := handing_over(desk, lambda ctx: None))
+    assert shop.ending() == HELD
+
+
+@pytest.mark.slow
+def test_the_event_of_the_next_call_does_not_hide_a_missing_one(desk):
+    def handler(_, ctx):
+        def ship(item, key):
+            if item == "b" and ctx.attempt == 1:
+                raise NotSent("down")
+            return hand_over(partial(ctx.emit, Booked(item))) or "shipped"
+
+        with job_queue() as hand_over:
+            for item in "ab":
+                ctx.once(item, partial(ship, item), result=str)
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=False)
+    shop.deliver()
+    shop.retry()
+    assert (published(desk), shop.ending()) == ([], HELD)
+
+
+@pytest.mark.slow
+def test_an_event_that_the_handlers_own_task_has_emitted_for_a_call_is_not_lost(desk):
+    async def handler(_, ctx):
+        items = asyncio.Queue()
+
+        async def stream(key):
+            items.put_nowait("inside")
+            await items.join()
+            return "done"
+
+        calling = asyncio.ensure_future(ctx.once("stream", stream, result=str))
+        calling.add_done_callback(lambda _: items.put_nowait(None))
+        while item := await items.get():
+            ctx.emit(Booked(item))
+            items.task_done()
+        fails_first(ctx)
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=True)
+    shop.deliver()
+    shop.retry()
+    assert (published(desk), shop.ending()) == ([], HELD)
+
+
+@pytest.mark.slow
+def test_an_event_that_the_thread_of_an_outer_call_has_emitted_for_an_inner_one_is_not_lost(desk):
+    def handler(_, ctx):
+        def outer(key):
+            with job_queue() as hand_over:
+                ctx.once("inner", lambda key: hand_over(partial(ctx.emit, Booked("inside"))) or "done", result=str)
+            fails_first(ctx)
+            return "done"
+
+        ctx.once("outer", outer, result=str, if_unknown="repeat")
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=False)
+    shop.deliver()
+    shop.retry()
+    assert (published(desk), shop.ending()) == ([], HELD)
+
+
+@pytest.mark.slow
+def test_a_task_may_emit_other_content_after_its_call_while_further_calls_run(desk):
+    async def handler(_, ctx):
+        began, emitted = {name: asyncio.Event() for name in "bc"}, asyncio.Event()
+
+        async def slow(name, key):
+            began[name].set()
+            await emitted.wait()
+            if name == "c" and ctx.attempt == 1:
+                raise NotSent("down")
+            return name
+
+        async def pay():
+            await ctx.once("a", lambda key: asyncio.sleep(0, "a"), result=str)
+            for name in "bc" if ctx.attempt == 1 else "c":
+                await began[name].wait()
+            ctx.emit(Booked(f"paid {ctx.attempt}"))
+            emitted.set()
+
+        await asyncio.gather(pay(), *(ctx.once(name, partial(slow, name), result=str) for name in "bc"))
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=True)
+    shop.deliver()
+    shop.retry()
+    assert ([key for key, _ in published(desk)], shop.ending()) == (["paid 2"], HANDLED)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("begins", [False, True])
+def test_the_event_of_a_thread_that_outlives_its_call_is_not_lost(desk, begins):
+    def handler(_, ctx):
+        ended = threading.Event()
+        with ThreadPoolExecutor(1) as pool:
+            ctx.once("a", lambda key: bool(pool.submit(lambda: ended.wait(HANG_S) and ctx.emit(Booked("late")))), result=bool)
+            if begins:
+                ctx.begin()
+            ended.set()
+        fails_first(ctx)
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=False)
+    shop.deliver()
+    [(outputs,)] = desk.rows("outputs", "effects")
+    assert len(decode_outputs(outputs).unstored_events) == 1, "another process may make the retry"
+    shop.retry()
+    assert (published(desk), shop.ending()) == ([], HELD)
+
+
+@pytest.mark.slow
+def test_the_notes_about_events_have_the_fields_of_earlier_releases(desk):
+    shop = handing_over(desk, fails_first)
+    shop.deliver()
+    [(outputs,)] = desk.rows("outputs", "effects")
+    [note] = msgspec.json.decode(outputs)["unstored_events"]
+    assert {name: type(value) for name, value in note.items()} == {"type": str, "digest": str, "count": int}
 
 
 def test_a_call_works_while_a_test_has_replaced_the_thread_class(desk):
@@ -323,20 +474,23 @@ def test_a_thread_that_outlives_its_call_does_not_count_as_inside_it(desk):
     Shop(desk.declare(handler, effects=True), is_async=False).deliver()
     assert [key for key, _ in published(desk)] == ["late"]
     assert [decode_outputs(outputs).events for (outputs,) in desk.rows("outputs", "effects")] == [[], []]
-    assert desk.config.missing_events.is_due(0)
 
 
-def test_a_reply_that_the_function_has_handed_over_is_reported(desk):
+@pytest.mark.slow
+@pytest.mark.parametrize("replies_itself", [False, True])
+def test_a_reply_that_the_function_has_handed_over_is_not_lost(desk, replies_itself):
     def script(ctx):
-        with ThreadPoolExecutor(1) as pool:
-            began = threading.Event()
-            replying = pool.submit(lambda: began.wait(HANG_S) and ctx.reply(Booked("paid")))
-            yield ctx.once("charge", lambda key: began.set() or replying.result() or "done", result=str)
+        with job_queue() as hand_over:
+            yield ctx.once("charge", lambda key: hand_over(partial(ctx.reply, Booked("paid"))) or "done", result=str)
+        fails_first(ctx)
+        if replies_itself:
+            ctx.reply(Booked("paid"))
 
     shop = Shop(desk, is_async=False)
     shop.declare(script, as_command=True)
     shop.deliver()
-    assert (shop.ending(), desk.config.missing_events.is_due(0)) == (([], []), True)
+    shop.retry()
+    assert shop.ending() == (HANDLED if replies_itself else HELD)
 
 
 def test_equal_events_of_two_successive_calls_stay_two(desk):

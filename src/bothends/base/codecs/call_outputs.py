@@ -4,18 +4,24 @@ A later run gets the call's stored result without calling the function, so it ad
 are stored as JSON, under the names of the fields here and in ``OutboxRow``, which therefore must not change.
 """
 
+from typing import Literal
+
 import msgspec
 
 from bothends.base.codecs.outbox_rows import OutboxRow
 
+EventOrigin = Literal["handler", "call", "thread"]
+"""Who has emitted an event: the handler's own thread or asyncio task, the function of a call, or any other thread or task."""
 
-class UnstoredEvent(msgspec.Struct):
-    """Identifies an event that an unrelated thread or asyncio task has emitted during a call."""
+
+class UnstoredEvent(msgspec.Struct, omit_defaults=True):
+    """Describes an event that another thread or asyncio task has emitted during a call, and that a retry must emit again."""
 
     type: str
     digest: str
     count: int
-    """How many equal events the run had with this one."""
+    """How many events of this type and origin the run had with this one."""
+    origin: EventOrigin = "thread"
 
 
 class CallOutputs(msgspec.Struct, omit_defaults=True):

@@ -313,9 +313,8 @@ class ConsumerMaintenance:
         if (waits := shared.host.connection_waits).is_due(shared.group, now):
             lock_wait = self._execute_without_transaction(waits.find_lock_wait())
             self._execute_in_transaction(waits.report(lock_wait, config.consumer.service.name, process_name(), now))
-        for warning in (config.outside_commits, config.missing_events):
-            if warning.has_occurred and warning.is_due(now):
-                self._execute_in_transaction(warning.report(config.store.admin, shared.group, now))
+        if config.outside_commits.is_due(now):
+            self._execute_in_transaction(config.outside_commits.report(config.store.admin, shared.group, now))
         if shared.deadlocks.is_frequent():
             report = shared.deadlocks.report(config.store.admin, shared.group, config.consumer.subtype_deadlock_fix)
             self._execute_in_transaction(report)

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence, Set
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+from bothends.core.open_calls import lacks_events
 from bothends.explorer.databases.saved_states import (
     DEAD,
     WAITING,
@@ -212,7 +213,7 @@ def judge(reference: SimulatedRunResult, ending: SimulatedRunResult, masks: Vary
     if ending.runaway is not None:
         return RunVerdict(runaway=ending.runaway)
     differences = masks.differences(reference.saved_state, ending.saved_state, ending.recording.plan)
-    if waits_for_operator(reference.saved_state, ending.saved_state):
+    if waits_for_operator(reference, ending):
         return RunVerdict(tuple(_surplus_only(differences)))
     return RunVerdict(tuple(differences), ending.violation)
 
@@ -224,9 +225,11 @@ def wrongly_accepted(reference: SimulatedRunResult, ending: SimulatedRunResult) 
     return tuple(TableDifference(name, ("its result",), (("a refusal",),), (("success",),)) for name in names)
 
 
-def waits_for_operator(undisturbed: CheckerStateSnapshot, saved_state: CheckerStateSnapshot) -> bool:
-    """Returns whether an operator must find out the outcome of an outside call, as ``if_unknown="hold"`` says."""
-    return _count(saved_state, UNKNOWN) > _count(undisturbed, UNKNOWN)
+def waits_for_operator(reference: SimulatedRunResult, ending: SimulatedRunResult) -> bool:
+    """Returns whether an operator must find out the outcome of an outside call, as ``if_unknown="hold"`` says. A retry that
+    lacks a call's events has the same reason, but is a mistake in the handler."""
+    is_mistake = any(lacks_events(dead.error) for dead in ending.recording.given_up.values())
+    return not is_mistake and _count(ending.saved_state, UNKNOWN) > _count(reference.saved_state, UNKNOWN)
 
 
 def _count(saved_state: CheckerStateSnapshot, reason: str) -> int:

@@ -168,6 +168,19 @@ class ExternalCallSteps:
         )
         return done.count == 1
 
+    def replace_outputs(self, effect: ExternalCallPrimaryKey, *, old: bytes | None, new: bytes | None) -> Steps[bool]:
+        """Replaces the outputs of a call. Returns False, and changes nothing, if they are no longer ``old``, or if the call has
+        no result."""
+        replaced = yield self._sql(
+            f"update {{s}}.effects set outputs = cast(:new as {{type:blob}}) where {_ROW} and result is not null "
+            "and coalesce(outputs, :empty) = :old",
+            effect,
+            new=new,
+            old=old or b"",
+            empty=b"",
+        )
+        return replaced.count == 1
+
     def fail(self, effect: ExternalCallPrimaryKey, *, worker: str, runs: int, state: str, error: str) -> Steps[None]:
         """Stores how attempt number ``runs`` of an external call failed (``refused``, ``not_sent``, ``unknown``). Changes
         nothing if a later attempt has begun."""

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from typing import Any
 
-from bothends.base.codecs.call_outputs import CallOutputs
+from bothends.base.codecs.call_outputs import CallOutputs, EventOrigin, UnstoredEvent
 from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.base.contexts import RUNNING
 from bothends.base.started_work import prepare_to_spare_programs
@@ -22,10 +22,9 @@ from bothends.engine.handling.running.handler_scope import HandlerRunnerProtocol
 from bothends.engine.handling.running.once import OnceCallExecutor, RunIsVoid, UserFunctionCall
 from bothends.engine.handling.running.runner_connections import AttachedConnection
 from bothends.engine.handling.running.spans import traced_once
-from bothends.engine.handling.running.unstored_events import EmittedEvents
+from bothends.engine.handling.running.unstored_events import UNSTORED_REPLY, EmittedEvents, describe_unstored
 from bothends.engine.handling.transactions.commands import SleepCommand, Superseded
-from bothends.engine.handling.transactions.delivery import Delivery, log_fields
-from bothends.engine.handling.transactions.handler_warnings import NOT_STORED_WITH_CALL
+from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.key_digests import digest_keys
 from bothends.engine.handling.transactions.open_calls import NOT_REACHED
 from bothends.errors import EffectNotAllowed, StoreUnavailable
@@ -34,9 +33,7 @@ from bothends.service.requests.request import ASKING, BLOCKS, HandlerOutgoingAsk
 from bothends.stores.faults import DatabaseErrorKind, cannot_work, fault_of
 from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.steps import Calls, Sql, Steps
-from bothends.telemetry import logs, traces
-
-_log = logs.get("worker")
+from bothends.telemetry import traces
 
 
 class EffectsHandlerScope(HandlerScope):
@@ -66,13 +63,14 @@ class EffectsHandlerScope(HandlerScope):
         self._taken_ordinals.update(dict.fromkeys(self._calls.taken_ordinals))
         self._running_outputs: dict[int, CallOutputs] = {}
         """The outputs of this run's calls whose functions are running, by ``id``."""
-        self._ended_outputs: dict[int, CallOutputs] = {}
+        self._returned_calls: dict[int, UserFunctionCall] = {}
+        """This run's calls whose functions have returned, by the ``id`` of their outputs."""
         self._task: asyncio.Task[Any] | None = asyncio.current_task() if runner.is_async else None
         self._added_ordinals: set[int] = set()
         self._handlers_thread = find_thread_or_task()
         self._callers = {self._handlers_thread}
-        """The handler's thread or task, and those that have called ``ctx.once``. These run again in a retry."""
-        self.emitted = EmittedEvents()
+        """The handler's thread or task, and those that have called ``ctx.once``."""
+        self._emitted = EmittedEvents()
         config = runner.config
         self._effects = OnceCallExecutor(
             config.store.effects,
@@ -134,34 +132,29 @@ class EffectsHandlerScope(HandlerScope):
         self._require_handler_running("emit()")
         ordinal, row = self._make_numbered_row(event, arguments)
         self._add_event(ordinal, row)
-        if find_thread_or_task() is not self._handlers_thread and not self._find_enclosing_calls():
-            self.emitted.rows.append(row)
-            self._warn_if_call_has_ended(row.type)
-            if self._may_serve_call():
-                unstored = self.emitted.describe(row)
-                for outputs in list(self._running_outputs.values()):
-                    outputs.unstored_events.append(unstored)
+        emitter = find_thread_or_task()
+        origin: EventOrigin = "handler" if emitter is self._handlers_thread else "thread"
+        if self._find_enclosing_calls():
+            origin = "call"
+        count = self._emitted.add(row, origin, emitter if origin == "thread" and self._running_outputs else None)
+        self._note_unstored(partial(describe_unstored, row, origin, count))
         return row.id
 
-    def report_missing_events(self) -> None:
-        """Warns if the handler has returned without an event that a function may have caused in an earlier run."""
-        for type in self.emitted.find_missing_types():
-            self._warn_not_stored(type)
+    def _note_unstored(self, describe: Callable[[], UnstoredEvent]) -> None:
+        """Notes an event or reply in each call that does not store it, but for which the caller may be working: a call that is
+        running, or one whose function has started the caller and has returned since."""
+        enclosing = set(map(id, self._find_enclosing_calls()))
+        if enclosing and find_thread_or_task() in self._callers:  # the caller is a call's function itself
+            return
+        running = dict(self._running_outputs)
+        for one in running.keys() - enclosing:
+            running[one].unstored_events.append(describe())
+        for one in () if enclosing else self._returned_calls.keys() & map(id, get_inherited()):
+            self._effects.note_late_event(self._returned_calls[one].effect, describe())
 
-    def _may_serve_call(self) -> bool:
-        """Returns whether the caller may be working for a running call, although its function has not started the caller."""
-        return bool(self._running_outputs) and find_thread_or_task() not in self._callers and not self._find_enclosing_calls()
-
-    def _warn_if_call_has_ended(self, type: str) -> None:
-        """Warns if the caller was started by a function that has returned, so that a retry will not start it again."""
-        if any(id(value) in self._ended_outputs for value in get_inherited()) and not self._find_enclosing_calls():
-            self._warn_not_stored(type)
-
-    def _warn_not_stored(self, type: str) -> None:
-        config, warning = self.runner.config, NOT_STORED_WITH_CALL
-        config.missing_events.note(type)
-        fields = log_fields(config.consumer.name, [self._delivery])
-        _log.warning("not_stored_with_call", **fields, missing=type, effect=warning.what, do=warning.fix)
+    def find_missing_events(self) -> Exception | None:
+        """Returns an error if the run lacks an event that a call's function may have caused in an earlier run."""
+        return self._emitted.build_error(self._delivery.history, self._callers) if self._emitted.expected else None
 
     def _add_event(self, ordinal: int, row: OutboxRow) -> None:
         self._buffer_outbox_row(row)
@@ -170,15 +163,14 @@ class EffectsHandlerScope(HandlerScope):
 
     def reply(self, answer: object) -> None:
         super().reply(answer)
-        self._warn_if_call_has_ended("a reply")
-        if self._may_serve_call():
-            self._warn_not_stored("a reply")
+        self._note_unstored(lambda: UNSTORED_REPLY)
 
     def _buffer_reply(self, row: OutboxRow) -> None:
         # A reply that was stored with a call gives way to the one that this run makes itself.
         buffered = self._attached.guard.emitted if self.begun else self.rows_added
         buffered[:] = [other for other in buffered if not isinstance(other, BufferedReply)]
         super()._buffer_reply(row)
+        self._emitted.has_reply = True
         for outputs in self._find_enclosing_calls():
             outputs.reply = row
 
@@ -187,13 +179,15 @@ class EffectsHandlerScope(HandlerScope):
         for outputs in self._find_enclosing_calls():
             outputs.postponed_writes.append(write)
 
-    def _add_stored_outputs(self, stored: CallOutputs) -> None:
+    def _add_stored_outputs(self, name: str, stored: CallOutputs) -> None:
         for ordinal, row in stored.events:
             self._taken_ordinals.setdefault(ordinal, row)
             if ordinal not in self._added_ordinals:
                 self._added_ordinals.add(ordinal)
                 self._add_event(ordinal, row)
-        self.emitted.expected += stored.unstored_events
+                self._emitted.add(row, "call")
+        if stored.unstored_events:
+            self._emitted.expected[name] = stored.unstored_events
         for outputs in self._find_enclosing_calls():
             outputs.unstored_events += stored.unstored_events
         if stored.reply is not None and not self._replied:
@@ -207,18 +201,18 @@ class EffectsHandlerScope(HandlerScope):
         ASKING.set(None)
         set_inherited((*outer, wanted.outputs))
         self._running_outputs[id(wanted.outputs)] = wanted.outputs
-        self._callers.add(runner := find_thread_or_task())
-        served = replace_served(runner, (*get_served(runner), wanted.outputs))
+        served = replace_served(runner := find_thread_or_task(), (*get_served(runner), wanted.outputs))
         spare_programs = prepare_to_spare_programs(wanted.outputs)
         try:
             result = yield wanted.call
             spare_programs()
+            self._returned_calls[id(wanted.outputs)] = wanted
             return result
         finally:
             ASKING.set(asking)
             set_inherited(outer)
             replace_served(runner, served)
-            self._ended_outputs[id(wanted.outputs)] = self._running_outputs.pop(id(wanted.outputs))
+            del self._running_outputs[id(wanted.outputs)]
 
     # The transaction and the calls
 
@@ -265,9 +259,10 @@ class EffectsHandlerScope(HandlerScope):
         return self.runner.ask(steps if spans is None else traced_once(spans, name, self._delivery, steps), self)
 
     def _call_once(self, name: str, call: Any, **options: Any) -> Any:
+        self._callers.add(find_thread_or_task())
         try:
             refusal = partial(self._find_reason_to_refuse_call, name)
-            options |= {"add_again": self._add_stored_outputs, "is_concurrent": self._is_beside_handler()}
+            options |= {"add_again": partial(self._add_stored_outputs, name), "is_concurrent": self._is_beside_handler()}
             return (yield from self._effects.once(name, call, refusal=refusal, **options))
         except (OutcomeUnknown, RunIsVoid) as error:
             self.failed = error

@@ -19,7 +19,7 @@ from types import FunctionType
 from typing import Any, Literal, NamedTuple
 
 from bothends.base.codecs import erased
-from bothends.base.codecs.call_outputs import CallOutputs, decode_outputs, encode_outputs
+from bothends.base.codecs.call_outputs import CallOutputs, UnstoredEvent, decode_outputs, encode_outputs
 from bothends.base.codecs.stored_values import decode_stored, encode_call_result, stored_type, with_mark
 from bothends.base.contexts import RUNNING
 from bothends.base.events import NotDone
@@ -30,7 +30,7 @@ from bothends.core.error_texts import describe_error
 from bothends.core.open_calls import UNFIT, MessageCalls, OpenCall
 from bothends.core.signatures import signature_of
 from bothends.engine.handling.transactions.commands import SleepCommand
-from bothends.engine.handling.transactions.unstored_results import CallResult, UnstoredResults
+from bothends.engine.handling.transactions.unstored_results import CallResult, LateEvent, UnstoredResults
 from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, Permanent, StoreUnavailable, Transient, Undecodable
 from bothends.stores.contract import ExternalCallSteps
 from bothends.stores.on_dead import RESERVED_NAMES
@@ -65,6 +65,7 @@ class UserFunctionCall(NamedTuple):
 
     call: Callable[[], Any]
     outputs: CallOutputs
+    effect: ExternalCallPrimaryKey
 
 
 _Script = Generator[Sql | SleepCommand | UserFunctionCall, Any, Any]
@@ -331,6 +332,10 @@ class OnceCallExecutor:
         self.unstored_results.discard(attempt.effect)
         return value if earlier is None else _require_stored_result(earlier, attempt.effect.name)
 
+    def note_late_event(self, effect: ExternalCallPrimaryKey, event: UnstoredEvent) -> None:
+        """Has an event noted in a call whose function has already returned. Does no I/O, and any thread may call it."""
+        self.unstored_results.add_late_event(LateEvent(effect, event), self.steps)
+
     def _look_up_unknown_outcome(
         self, attempt: _CallAttempt, row: ExternalCallRow, open_call: OpenCall
     ) -> Generator[Any, Any, bytes | None]:
@@ -338,7 +343,7 @@ class OnceCallExecutor:
         assert callable(attempt.if_unknown)
         with self.calling(attempt.effect):
             try:
-                found = yield UserFunctionCall(partial(attempt.if_unknown, attempt.key), attempt.outputs)
+                found = yield UserFunctionCall(partial(attempt.if_unknown, attempt.key), attempt.outputs, attempt.effect)
             except Exception as error:
                 open_call.was_raised = isinstance(error, TimeoutError)  # any other error is about the lookup, not the call
                 if not (row.error or "").startswith(UNFIT):  # that error is the record that the call has returned
@@ -356,7 +361,7 @@ class OnceCallExecutor:
         failures = len(self._failed_names)
         returned = False
         try:
-            value = yield UserFunctionCall(partial(call, attempt.key), attempt.outputs)
+            value = yield UserFunctionCall(partial(call, attempt.key), attempt.outputs, effect)
             returned = True
             self.answered.add(effect.name)
             stored = _encode_result(attempt.result_type, value, effect.name)

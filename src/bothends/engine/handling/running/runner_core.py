@@ -193,6 +193,8 @@ class HandlerRunnerBase[K: Connection | AsyncConnection](HandlerConnectionManage
         return raised if raised is not None else with_cause(error, failure)
 
     def _finish_effects_run(self, scope: EffectsHandlerScope, error: BaseException | None) -> Calls[HandlerResult]:
+        if error is None:
+            error = scope.find_missing_events()
         if self.attached is not None:
             result = yield from self._clean_up_after_handler(self.attached, scope, error)
         else:
@@ -200,8 +202,6 @@ class HandlerRunnerBase[K: Connection | AsyncConnection](HandlerConnectionManage
             result = HandlerResult(
                 scope.failed or error, [], DriverTransactionState.ENDED, begun=False, stopped=scope.failed is not None
             )
-        if result.error is None and scope.emitted.expected:
-            scope.report_missing_events()
         # Events that were emitted without a transaction are written in the one that the worker begins next.
         if not scope.begun:
             result.rows_added = scope.rows_added

@@ -1,14 +1,30 @@
 """Finds the events that a retry lacks because they were not stored with a ``ctx.once`` call.
 
-A thread that emits during a call, without a visible link to the call's function, may still be working for that function. Adding
-its event in a retry would be wrong if the thread works for the handler and has now decided otherwise. So the call stores only a
-digest, with which the retry can report that the event is missing.
+A thread that emits during a call may be working for the call's function, which a retry does not call, or for the handler, which
+emits again. Nothing shows which, so the event can neither be refused nor added in the retry. The call stores the event's type,
+and a retry that ends without such an event becomes a dead letter.
 """
 
 import hashlib
+from collections.abc import Container
+from typing import NamedTuple
 
-from bothends.base.codecs.call_outputs import UnstoredEvent
+from bothends.base.codecs.call_outputs import EventOrigin, UnstoredEvent
 from bothends.base.codecs.outbox_rows import OutboxRow
+from bothends.core.begun import failed_runs
+from bothends.core.open_calls import EventsNotEmittedAgain, lacks_events
+
+UNSTORED_REPLY = UnstoredEvent("the reply", "", 1)
+
+
+class _Emitted(NamedTuple):
+    row: OutboxRow
+    emitter: object
+    """The thread or asyncio task, if it may have been working for a call of this run. Otherwise None."""
+
+
+def describe_unstored(row: OutboxRow, origin: EventOrigin, count: int) -> UnstoredEvent:
+    return UnstoredEvent(row.type, _digest(row), count, origin)
 
 
 def _digest(row: OutboxRow) -> str:
@@ -17,29 +33,40 @@ def _digest(row: OutboxRow) -> str:
 
 
 class EmittedEvents:
-    """The events that other threads or asyncio tasks have emitted in one run, outside the calls' functions. Their digests are
-    computed only when they are needed."""
+    """The events of one run, and those that it must emit. Events are counted by type and origin, so that an event of the
+    handler does not hide the loss of a similar one. Any thread may use it."""
 
     def __init__(self) -> None:
-        self.rows: list[OutboxRow] = []
-        self.expected: list[UnstoredEvent] = []
-        """What other threads emitted during the calls whose stored results this run has used."""
-        self._digests: dict[int, str] = {}
-        self._counts: dict[str, int] = {}
+        self._events: dict[tuple[str, EventOrigin], list[_Emitted]] = {}
+        self.has_reply = False
+        self.expected: dict[str, list[UnstoredEvent]] = {}
+        """What other threads emitted during the calls whose stored results this run has used, by the name of the call."""
 
-    def describe(self, row: OutboxRow) -> UnstoredEvent:
-        """Returns what a call stores about an event that is already in ``rows``."""
-        digest = _digest(row)
-        return UnstoredEvent(row.type, digest, self._count().get(digest, 1))
+    def add(self, row: OutboxRow, origin: EventOrigin, emitter: object = None) -> int:
+        """Adds an event, and returns how many of its type and origin the run has."""
+        events = self._events.setdefault((row.type, origin), [])
+        events.append(_Emitted(row, emitter))
+        return len(events)
 
-    def find_missing_types(self) -> list[str]:
-        counts = self._count()
-        return sorted({event.type for event in self.expected if counts.get(event.digest, 0) < event.count})
+    def build_error(self, history: str, callers: Container[object]) -> EventsNotEmittedAgain | None:
+        """Returns the error for a run that lacks expected events, unless ``history`` shows that an operator has redriven the
+        message after that error. ``callers`` are the threads and asyncio tasks that have called ``ctx.once``."""
+        missing = {(name, event.type) for name, event in self._find_missing(callers)}
+        if not missing or any(lacks_events(run["error"]) for run in failed_runs(history)):
+            return None
+        return EventsNotEmittedAgain(
+            f"this attempt lacks {', '.join(sorted({type for _, type in missing}))}, which another thread or asyncio task "
+            f"may have added for the completed call {min(missing)[0]!r} in an earlier attempt: let the call's function return "
+            "the data, and emit or reply after ctx.once. Then redrive this message; a redrive accepts the attempt as it is"
+        )
 
-    def _count(self) -> dict[str, int]:
-        counts = self._counts
-        for index in range(len(self._digests), len(self.rows)):
-            digest = _digest(self.rows[index])
-            if self._digests.setdefault(index, digest) is digest:  # else another thread was faster
-                counts[digest] = counts.get(digest, 0) + 1
-        return counts
+    def _find_missing(self, callers: Container[object]) -> list[tuple[str, UnstoredEvent]]:
+        expected = [(name, event) for name, events in self.expected.items() for event in events]
+        digests = {event.digest for _, event in expected}
+        # An event that may belong to another call, as in a loop of calls, replaces only an identical one.
+        counts = {
+            kind: sum(emitter is None or emitter in callers or _digest(row) in digests for row, emitter in events)
+            for kind, events in list(self._events.items())
+        }
+        counts[UNSTORED_REPLY.type, UNSTORED_REPLY.origin] = int(self.has_reply)
+        return [(name, event) for name, event in expected if counts.get((event.type, event.origin), 0) < event.count]

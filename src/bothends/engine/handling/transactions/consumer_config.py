@@ -17,7 +17,7 @@ from bothends.engine.handling.transactions.batch_sizer import BatchSizer
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspects, Name
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.gates import AdmissionGate, FailureGate
-from bothends.engine.handling.transactions.handler_warnings import NOT_STORED_WITH_CALL, OUTSIDE_COMMIT, HandlerWarning
+from bothends.engine.handling.transactions.handler_warnings import OUTSIDE_COMMIT, HandlerWarning
 from bothends.engine.handling.transactions.hooks import ConsumerPolicy, HandlerTransactionHook
 from bothends.engine.handling.transactions.pause_reader import OperatorPauseReader
 from bothends.engine.handling.transactions.repeats import EffectsRepeatBackoff
@@ -127,7 +127,6 @@ class ConsumerRuntime:
     """The ``ctx.once`` calls that this process is making, also in runs that have ended."""
     unstored_results: UnstoredResults = field(default_factory=UnstoredResults)
     outside_commits: HandlerWarning = field(default_factory=lambda: HandlerWarning(OUTSIDE_COMMIT))
-    missing_events: HandlerWarning = field(default_factory=lambda: HandlerWarning(NOT_STORED_WITH_CALL))
     pause_reader: OperatorPauseReader | None = None
     """None in the test kit and the explorer, where no operator can pause a consumer."""
     wake_relays: Callable[[], None] = lambda: None

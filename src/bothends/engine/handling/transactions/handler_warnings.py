@@ -13,11 +13,6 @@ OUTSIDE_COMMIT = HealthProblem(
     "write in the worker's transaction, or to another database with ctx.once; rows that should survive a failed attempt, such "
     "as audit rows, need no change",
 )
-NOT_STORED_WITH_CALL = HealthProblem(
-    "not_stored_with_call",
-    "another thread or asyncio task has emitted an event that is not stored with a ctx.once call, and that a retry lacks",
-    "if that thread works for the call's function, emit after ctx.once instead, and add the events of retried messages",
-)
 _SUBJECTS_MAX = 5
 _LASTS_S = 86_400.0
 """Long enough to keep showing the warning of a daily job."""
