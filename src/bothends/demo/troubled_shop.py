@@ -20,7 +20,9 @@ TABLES = """
 shop = Service("shop", redact=["email"])
 payments = shop.consumer("payments", owner="team-payments", runbook=f"{WIKI}/payments", retry=Retry(first_s=4))
 shipping = shop.consumer("shipping", owner="team-logistics", runbook=f"{WIKI}/shipping", retry=Retry(then="hold"))
-mail = shop.consumer("mail", owner="team-customer-care", runbook=f"{WIKI}/mail", retry=Retry(attempts=3, first_s=0.1))
+mail = shop.consumer(
+    "mail", owner="team-customer-care", runbook=f"{WIKI}/mail", retry=Retry(attempts=3, first_s=0.1, then="pass")
+)
 bestsellers = shop.consumer("bestsellers", owner="team-data", runbook=f"{WIKI}/bestsellers")
 
 
