@@ -236,7 +236,6 @@ def test_a_role_that_may_only_add_is_moved_beside_a_publication_of_all_tables(ow
     shop.owner.execute(f"create publication theirs for all tables with (publish_via_partition_root = {by_root})".encode())
     shop.owner.execute(f"create role {role}; {grants('bothends', role, 'add')}".encode())
     try:
-        shop.owner.execute("revoke execute on function bothends.outbox_move_overtaken from public")
         shop.slow.execute(f"set local role {role}; set local search_path = ''".encode())
         shop.add(shop.slow, "slow")
         shop.overtake()

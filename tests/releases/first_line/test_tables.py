@@ -70,7 +70,7 @@ def definitions(store):
             ).rows
     return (
         {name: [part for part in some if _GUARD not in part] for name, some in parts.items()},
-        sorted(re.sub(r"\s*--.*", "", text).replace("anew", "bothends") for (text,) in texts if _GUARD not in text),
+        sorted(re.sub(r"\s*--.*|ordered_\w+", "", text).replace("anew", "bothends") for (text,) in texts if _GUARD not in text),
     )
 
 
@@ -226,9 +226,10 @@ def test_a_slot_of_messages_that_would_not_outlast_the_migration_stops_it(store)
 
 @only_postgresql
 def test_applications_add_events_while_the_migration_is_open(store):
+    """Only migration 16 locks the outbox, when the tables have been carried over."""
     with closing(store.connect()) as migrating, psycopg.connect(store.url, options="-c lock_timeout=1ms") as application:
         migrating.begin()
-        run(schema.migrate(store), migrating)
+        run(schema.migrate(store, 15), migrating)
         ids = {Service("shop").outbox.add(application, {}, type="t", id=given) for given in (None, "given")}
         migrating.commit()
         ids.add(Service("shop").outbox.add(application, {}, type="t", id="given afterwards"))
@@ -299,6 +300,7 @@ def test_roles_keep_their_rights_and_gain_no_others(store):
             assert (
                 connection.execute(
                     "select proname from pg_proc where pronamespace = 'bothends'::regnamespace and "
+                    "proname <> 'outbox_move_overtaken' and "  # only a trigger calls it, with its owner's rights
                     "prorettype <> 'trigger'::regtype and not has_function_privilege(%s, oid, 'execute')",
                     [relay],
                 ).fetchall()

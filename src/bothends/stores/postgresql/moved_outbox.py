@@ -119,7 +119,7 @@ def _renumber(texts: PostgresqlAdminSteps, copied: int) -> Steps[None]:
     )
     # These rows were committed before any that is added meanwhile. So the trigger outbox_at_commit must not move them behind
     # those, and is marked as queued already.
-    yield texts.sql("select set_config('bothends.ordered_' || md5(:schema::text), 'on', true)", schema=texts.quoted)
+    yield texts.sql("select set_config(:name, 'on', true)", name=f"bothends.ordered_{texts.quoted.encode().hex()}")
     for child, places, numbers in result.rows:
         yield texts.change(
             f"""with moved as (

@@ -74,14 +74,14 @@ begin
     v_reset := set_config(tg_argv[0], '', true);  -- SET CONSTRAINTS may have fired it early, and more events may follow
     return null;
 end $$;
-revoke execute on function {s}.outbox_at_commit from public;
+revoke execute on function {s}.outbox_at_commit, {s}.outbox_move_overtaken from public;
 
 -- The trigger is queued only for a transaction's first event with a key. A setting, of which each schema has its own, records
 -- that, and a rollback to a savepoint undoes both together. Each INSERT parses the condition anew, so it is as short as it
 -- can be. PostgreSQL evaluates it from left to right.
 do $$
 declare
-    queued constant text := quote_literal('bothends.ordered_' || md5('{s}'));
+    queued constant text := quote_literal('bothends.ordered_' || encode(convert_to('{s}', 'UTF8'), 'hex'));
 begin
     execute 'create constraint trigger outbox_at_commit after insert on {s}.outbox deferrable initially deferred for each row '
         || 'when (new.key is not null and current_setting(' || queued || ', true) is distinct from set_config(' || queued
