@@ -139,7 +139,7 @@ def test_the_outbox_can_be_truncated_once_the_trigger_has_fired(shop: Shop) -> N
     shop.add(shop.slow, "slow")
     with pytest.raises(psycopg.errors.ObjectInUse, match="pending trigger events"), shop.slow.transaction():
         shop.slow.execute("truncate bothends.outbox")
-    shop.slow.execute("set constraints bothends.outbox_at_commit immediate; truncate bothends.outbox")
+    shop.slow.execute("set constraints all immediate; truncate bothends.outbox")
     shop.slow.commit()
     assert shop.order() == []
 
