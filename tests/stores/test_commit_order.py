@@ -126,6 +126,20 @@ def test_each_transaction_of_a_connection_is_checked(shop: Shop) -> None:
     assert shop.order() == ["quick", "slow", "quick", "quick", "slow"]
 
 
+@pytest.mark.slow
+@pytest.mark.needs("pgbouncer")
+def test_each_transaction_behind_a_pooler_is_checked(
+    pooled: Callable[..., str], shop: Shop, shop_at: Callable[[str], Shop]
+) -> None:
+    behind = shop_at(pooled(shop.url, size=3, opened=3))
+    behind.slow.prepare_threshold = behind.quick.prepare_threshold = None
+    for _ in range(4):
+        behind.add(behind.slow, "slow")
+        behind.overtake()
+        behind.slow.commit()
+    assert shop.order() == ["quick", "slow"] * 4
+
+
 def test_events_that_follow_an_early_check_of_constraints_are_checked_at_commit(shop: Shop) -> None:
     shop.add(shop.slow, "early")
     shop.slow.execute("set constraints all immediate; set constraints all deferred")
