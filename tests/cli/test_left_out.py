@@ -38,6 +38,8 @@ def test_an_overtaken_dead_letter_runs_only_on_purpose(bothends, shelf):
     assert taken(shelf) == [old, other]
     assert bothends.json("dead", "redrive", str(old), "--detach", "--yes")["left_out"] == 0
     assert taken(shelf) == [old]
+    bothends("dead", "redrive", str(old), str(other), "--skip-overtaken", "--detach", "--yes")
+    assert taken(shelf) == [other]
 
 
 @pytest.mark.slow

@@ -59,6 +59,11 @@ class RedrivePlan:
         return self.ids(*self.harmful)
 
 
+def takes_overtaken(wanted: DeadLetterFilter, choice: bool | None) -> bool:
+    """Returns whether a redrive runs overtaken dead letters. Unless the operator has chosen, it runs those selected by ID."""
+    return bool(wanted.ids) if choice is None else choice
+
+
 def plan(
     console: AdminSession,
     database: AdminDatabase,
@@ -66,7 +71,7 @@ def plan(
     decisions: Mapping[str, UnknownEffectDecision],
     *,
     limit: int,
-    include_overtaken: bool = False,
+    include_overtaken: bool | None = None,
     is_quick: bool = False,
 ) -> RedrivePlan:
     """Plans a redrive of up to ``limit`` of the dead letters that ``wanted`` selects, with these ``decisions``.
@@ -74,8 +79,9 @@ def plan(
     Dead letters that are left out do not count towards the limit, since they would otherwise hide the rest from every later
     redrive. A plan that ``is_quick``, for a page, counts them, reads less of each topic, and has the database's time limit.
     """
-    by_filter: tuple[RedriveVerdict, ...] = ("maybe_handled", *(() if include_overtaken else ("overtaken", "unsure")))
-    result = RedrivePlan(() if wanted.ids else by_filter)
+    result = RedrivePlan(() if wanted.ids else ("maybe_handled",))
+    if not takes_overtaken(wanted, include_overtaken):
+        result.harmful += ("overtaken", "unsure")
     admin = database.store.admin
     size = min(limit, dead_letters.LIST_MAX)
     while True:

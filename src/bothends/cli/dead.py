@@ -208,12 +208,13 @@ def redrive_(
         bool, typer.Option("--dry-run", help="Show how many dead letters are ready, overtaken or refused, and change nothing.")
     ] = False,
     include_overtaken: Annotated[
-        bool,
+        bool | None,
         typer.Option(
-            "--include-overtaken",
-            help="Also redrive dead letters whose key has, or may have, continued with newer events. They run out of order.",
+            "--include-overtaken/--skip-overtaken",
+            help="Whether to redrive dead letters whose key has, or may have, continued with newer events, so that they run "
+            "out of order. By default, only those that you select by ID are redriven.",
         ),
-    ] = False,
+    ] = None,
     rate: Annotated[
         float | None,
         typer.Option("--rate", min=0.001, max=10_000, help="The maximum number of dead letters to redrive per second."),
@@ -248,8 +249,7 @@ def redrive_(
     Each redriven message runs before any waiting messages with the same key.
 
     If you select dead letters with a filter, the command leaves out those that could do harm, and says how many: dead letters
-    that newer events with the same key have overtaken, and those that may have been handled already. Dead letters that you
-    select by ID are never left out.
+    that newer events with the same key have overtaken, and those that may have been handled already.
     """
     if wait and detach:
         raise CliUsageError("--wait and --detach cannot be combined; use only one of them")
@@ -292,7 +292,7 @@ def redrive_(
             redrive_jobs.start,
             database.store.admin,
             actor=who,
-            include_overtaken=include_overtaken,
+            include_overtaken=bool(include_overtaken),
             rate=rate,
             stop_after_failures=stop_after_failures,
             decisions=decisions,
@@ -547,7 +547,7 @@ def _redrive_outbox(
     limit: int,
     who: AuditActor,
     *,
-    include_overtaken: bool,
+    include_overtaken: bool | None,
     yes: bool,
     json: bool,
     dry_run: bool,
@@ -555,7 +555,7 @@ def _redrive_outbox(
     """Asks the relays to publish dead outbox events again: those that ``wanted`` selects, or all. A discarded event is included
     only if it is selected by its number, and one that no longer holds its key also with ``include_overtaken``."""
     select = partial(_dead_events, database, wanted, discarded=bool(wanted.ids))
-    takes_all = include_overtaken or bool(wanted.ids)
+    takes_all = redrive_preview.takes_overtaken(wanted, include_overtaken)
     sequence_numbers = [row["seq"] for row in select(limit + 1, overtaken=None if takes_all else False)]
     left_out = 0 if takes_all else len(select(LIST_MAX, overtaken=True))
     chosen = sequence_numbers[:limit]

@@ -46,7 +46,7 @@ def redrive_letters(
     who: AuditActor,
     *,
     limit: int,
-    include_overtaken: bool,
+    include_overtaken: bool | None,
     dry_run: bool,
     detach: bool,
     wait_s: float | None,

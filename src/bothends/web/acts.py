@@ -56,7 +56,7 @@ def start_job(visit: DashboardRequestContext, asked: inputs.NewJob) -> OperatorA
     admin = database.store.admin
     wanted = dead_letters.DeadLetterFilter(ids=asked.ids, consumer=name, fingerprint=asked.fingerprint, seen=asked.seen)
     include = asked.include_overtaken
-    planned = plan(visit.console, database, wanted, {}, limit=asked.count, include_overtaken=include)
+    planned = plan(visit.console, database, wanted, {}, limit=asked.count, include_overtaken=include or None)
     left_out = len(planned.left_out)
     job = database.transact(
         lambda: redrive_jobs.start(

@@ -197,8 +197,8 @@ def test_a_late_run_does_not_commit_once_another_reader_has_found_the_topic_made
 def test_runs_that_a_neighbour_takes_with_it_are_logged(desk: Desk, broker: Broker, caplog: pytest.LogCaptureFixture) -> None:
     def handler(event: Placed, ctx: Any) -> None:
         desk.note(ctx)
-        if ctx.message.id == "2":
-            raise Transient("not yet")
+        if ctx.message.id == "2":  # ends the whole transaction, so that no savepoint helps
+            ctx.connection.execute("insert or rollback into stock default values")
 
     caplog.set_level(logging.INFO, "bothends")
     desk.declare(handler, retry=Retry(first_s=HANG_S))

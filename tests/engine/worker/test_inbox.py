@@ -85,7 +85,7 @@ def test_a_failure_costs_the_others_nothing(desk: Desk) -> None:
     assert desk.deliver(*records) == ["processed", "parked", "processed", "parked"]
     assert desk.attempts() == [("1", 1), ("3", 1)]
     # The failed one runs once more, alone, and that run is charged; what waits behind it does not run.
-    assert seen == [("1", 1), ("2", 1), ("1", 1), ("2", 1), ("3", 1)]
+    assert seen == [("1", 1), ("2", 1), ("2", 1), ("3", 1)]
     assert desk.rows("id, attempts, reason", "parked") == [("2", 1, "handler_error"), ("4", 0, "behind")]
     assert desk.rows("state", "blocked_keys") == [("retrying",)]
 

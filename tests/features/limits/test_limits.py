@@ -83,7 +83,7 @@ def test_each_run_takes_a_slot_and_a_duplicate_takes_none(desk):
     assert desk.attempts() == [("a", 1), ("b", 2)]
 
 
-def test_a_batch_that_is_rolled_back_takes_new_slots(desk):
+def test_a_run_that_is_rolled_back_takes_a_new_slot(desk):
     calls = []
 
     def handler(event, ctx):
@@ -93,8 +93,8 @@ def test_a_batch_that_is_rolled_back_takes_new_slots(desk):
             raise ValueError
 
     limited(desk, limit(rate="75/d"), handler=handler)  # two may run at once
-    assert desk.deliver(desk.record("a", "a"), desk.record("b", "b")) == ["parked", "parked"]
-    assert calls == ["a", "b"]
+    assert desk.deliver(desk.record("a", "a"), desk.record("b", "b")) == ["processed", "parked"]
+    assert calls == ["a", "b"], "b would run again alone"
 
 
 def test_running_counts_the_runs_of_live_workers_and_ends_with_the_commit(desk, monkeypatch):

@@ -111,6 +111,16 @@ class ExternalEffectConformance(StoreConformanceBase):
         assert row is not None
         assert row.state == "completed"
 
+    def test_outputs_are_replaced_only_if_they_are_unchanged(self, work: Work) -> None:
+        """Fails: a thread that notes its events late overwrites what a later run has stored."""
+        effects = work.store.effects
+        self.start(work)
+        assert not work.do(effects.replace_outputs(CHARGE, old=None, new=b"[1]")), "the call has no result yet"
+        assert work.do(effects.complete(CHARGE, result=b"1"))
+        assert work.do(effects.replace_outputs(CHARGE, old=None, new=b"[1]"))
+        assert not work.do(effects.replace_outputs(CHARGE, old=None, new=b"[2]"))
+        assert [call.outputs for call in work.do(effects.of_messages(1, [("shop", "m1")]))] == [b"[1]"]
+
     def test_open_calls_and_outputs_are_found(self, work: Work) -> None:
         """Fails: a message ends although its card may have been charged, or a retry loses the events of a completed call."""
         effects, name, key = work.store.effects, ("shop", "m1"), OrderingKey("orders", True, b"k")
