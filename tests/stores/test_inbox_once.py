@@ -107,9 +107,10 @@ class Invoice:
         (Any, HTTPMethod.GET, "result is a HTTPMethod"),
         (Any, Invoice({}), "result is a Invoice"),
         (dict, {7: 3}, "result has keys that would come back as strings; declare the type of its keys"),
+        (dict, {True: 3, False: 1}, "result has keys"),
         (list[Invoice], [Invoice({7: 3})], "result[...].lines has keys"),
     ],
-    ids=["decimal", "enum", "dataclass", "keys", "nested keys"],
+    ids=["decimal", "enum", "dataclass", "keys", "bool keys", "nested keys"],
 )
 def test_a_result_that_a_duplicate_would_get_as_another_type_is_refused_every_time(
     engine: Engine, service: Service, returned: Any, result: object, said: str

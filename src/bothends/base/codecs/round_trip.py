@@ -44,7 +44,8 @@ def find_differences(value: Any, copy: Any, path: Path = (), outer: tuple[object
     """
     parts: Iterator[tuple[Any, Any, Any]] = iter(())
     if isinstance(value, dict | frozendict) and isinstance(copy, dict | frozendict):
-        if any(not isinstance(key, str) and str(key) in copy for key in value.keys() - copy.keys()):
+        lost = value.keys() - copy.keys()
+        if any(not isinstance(key, str) for key in lost) and any(isinstance(key, str) for key in copy):
             yield Difference(path, Change.KEYS)
         elif value.keys() != copy.keys():
             yield Difference(path, Change.VALUE)
