@@ -190,12 +190,13 @@ def test_an_ordered_consumer_is_refused_until_its_topic_supports_ordering(
     assert [risk.rule for risk in broker.risks(topic)] == ["servicebus-ordering"]
     publish(broker, events(topic, 0, 1))
     with (
-        pytest.raises(ConfigError, match=f"the topic {topic} can change the order.*SupportOrdering.*ordered=False"),
+        pytest.raises(ConfigError, match=f"the topic {topic} can change the order.*SupportOrdering"),
         closing(Taker(broker, GROUP, form.format(topic), ordered=True)) as taker,
     ):
         taker.drain(1)
     [(level, fix)] = risks_of(broker, form.format(topic), ordered=True)
     assert (level, "set SupportOrdering to true" in fix) == ("error", True)
+    assert ("ordered=False" in fix) == (form == FOREIGN), "only a consumer of a queue may set it"
 
     admin.update_topic(admin.get_topic(topic), support_ordering=True)
     assert risks_of(broker, form.format(topic), ordered=True) == []

@@ -220,7 +220,7 @@ def risks(consumer: Consumer, group: Callable[[], str], broker: Broker, outage_s
         queues = queues_for(broker, topic)
         assert queues is not None
         if (state := queues.state(group(), topic)) is not None:
-            yield from _queue_risks(consumer, state, outage_s)
+            yield from _queue_risks(consumer, topic, state, outage_s)
         elif queue_of(topic) is None:
             yield ConfigurationRisk("error", "queue", f"the consumer has no queue for {topic}", "run `bothends topics create`")
     if consumer.topics and not broker.features.positions:
@@ -236,13 +236,13 @@ def _unread_queue_risks(consumer: Consumer, group: str, broker: Broker) -> Itera
         yield ConfigurationRisk("unknown", "unread-queue", note, "run this command with permission to list queues")
 
 
-def _queue_risks(consumer: Consumer, state: QueueState, outage_s: float) -> Sequence[ConfigurationRisk]:
+def _queue_risks(consumer: Consumer, topic: str, state: QueueState, outage_s: float) -> Sequence[ConfigurationRisk]:
     queue_risks = list(state.risks)
     if state.broken:
         queue_risks.append(_refused(ConfigError(f"{state.name}: {state.broken}")))
     try:
         if consumer.ordered:
-            check_order(consumer.name, state)
+            check_order(consumer.name, topic, state)
     except ConfigError as error:
         queue_risks.append(_refused(error))
     if state.keep_s is not None and state.keep_s < outage_s:

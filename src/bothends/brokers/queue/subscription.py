@@ -132,7 +132,7 @@ class QueueSubscription:
         if state.broken:
             raise ConfigError(f"consumer {place.group}: {state.name!r}: {state.broken}")
         if self._ordered:
-            check_order(place.group, state)
+            check_order(place.group, place.topic, state)
         if self._database is not None and queue_of(place.topic) is None:
             check_claim(place.group, state.owner, self._database)
             if state.owner is None:
@@ -301,12 +301,13 @@ def check_consumer(consumer: _ConsumerSettingsProtocol, broker: Broker) -> None:
         )
 
 
-def check_order(group: str, state: QueueState) -> None:
+def check_order(group: str, topic: str, state: QueueState) -> None:
     """Raises ConfigError if a later message of a key can overtake an earlier one in this queue."""
     if not state.ordered:
         raise _no_order(group, state.name)
     if state.disorder:
-        raise ConfigError(f"consumer {group}: {state.disorder}, or set ordered=False if the handlers do not need ordering")
+        otherwise = "" if queue_of(topic) is None else ", or set ordered=False if the handlers do not need ordering"
+        raise ConfigError(f"consumer {group}: {state.disorder}{otherwise}")
     if has_low_limit(state):
         raise ConfigError(
             f"consumer {group}: {state.name!r} removes a message after {state.deliveries_max} deliveries, and a worker crash "
