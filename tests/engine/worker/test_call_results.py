@@ -345,6 +345,33 @@ def test_the_event_of_the_next_call_does_not_hide_a_missing_one(desk):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_late", [False, True])
+def test_the_dead_letter_also_names_the_events_that_its_own_rollback_loses(desk, is_late):
+    def handler(_, ctx):
+        returned = threading.Event()
+
+        def ship(key):
+            if ctx.attempt == 1:
+                raise NotSent("down")
+            if is_late:
+                pool.submit(lambda: returned.wait(HANG_S) and ctx.emit(Placed("shipped")))
+            else:
+                hand_over(partial(ctx.emit, Placed("shipped")))
+            return "done"
+
+        with job_queue() as hand_over, ThreadPoolExecutor(1) as pool:
+            ctx.once("book", lambda key: hand_over(partial(ctx.emit, Booked("inside"))) or "done", result=str)
+            ctx.once("ship", ship, result=str)
+            returned.set()
+
+    shop = Shop(desk.declare(handler, effects=True), is_async=False)
+    shop.deliver()
+    shop.retry()
+    [(error,)] = desk.rows("error", "dead_letters")
+    assert all(part in error for part in ("order.booked", "'book'", "order.placed", "'ship'"))
+
+
+@pytest.mark.slow
 def test_an_event_that_the_handlers_own_task_has_emitted_for_a_call_is_not_lost(desk):
     async def handler(_, ctx):
         items = asyncio.Queue()

@@ -150,11 +150,16 @@ class EffectsHandlerScope(HandlerScope):
         for one in running.keys() - enclosing:
             running[one].unstored_events.append(describe())
         for one in () if enclosing else self._returned_calls.keys() & map(id, get_inherited()):
-            self._effects.note_late_event(self._returned_calls[one].effect, describe())
+            returned = self._returned_calls[one]
+            returned.outputs.unstored_events.append(event := describe())
+            self._effects.note_late_event(returned.effect, event)
 
     def find_missing_events(self) -> Exception | None:
         """Returns an error if the run lacks an event that a call's function may have caused in an earlier run."""
-        return self._emitted.build_error(self._delivery.history, self._callers) if self._emitted.expected else None
+        if not self._emitted.expected:
+            return None
+        noted = {call.effect.name: call.outputs.unstored_events for call in list(self._returned_calls.values())}
+        return self._emitted.build_error(self._delivery.history, self._callers, noted)
 
     def _add_event(self, ordinal: int, row: OutboxRow) -> None:
         self._buffer_outbox_row(row)

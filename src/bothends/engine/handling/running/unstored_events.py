@@ -6,7 +6,7 @@ and a retry that ends without such an event becomes a dead letter.
 """
 
 import hashlib
-from collections.abc import Container
+from collections.abc import Container, Mapping, Sequence
 from typing import NamedTuple
 
 from bothends.base.codecs.call_outputs import EventOrigin, UnstoredEvent
@@ -32,6 +32,12 @@ def _digest(row: OutboxRow) -> str:
     return hashlib.blake2b(repr(content).encode(), digest_size=8).hexdigest()
 
 
+def _list_by_type(events: set[tuple[str, str]]) -> str:
+    """Lists the types of these (call, type) pairs, each with the first of its calls."""
+    calls = {type: name for name, type in sorted(events, reverse=True)}
+    return ", ".join(f"{type} (call {calls[type]!r})" for type in sorted(calls))
+
+
 class EmittedEvents:
     """The events of one run, and those that it must emit. Events are counted by type and origin, so that an event of the
     handler does not hide the loss of a similar one. Any thread may use it."""
@@ -48,16 +54,24 @@ class EmittedEvents:
         events.append(_Emitted(row, emitter))
         return len(events)
 
-    def build_error(self, history: str, callers: Container[object]) -> EventsNotEmittedAgain | None:
+    def build_error(
+        self, history: str, callers: Container[object], noted: Mapping[str, Sequence[UnstoredEvent]]
+    ) -> EventsNotEmittedAgain | None:
         """Returns the error for a run that lacks expected events, unless ``history`` shows that an operator has redriven the
-        message after that error. ``callers`` are the threads and asyncio tasks that have called ``ctx.once``."""
+        message after that error. ``callers`` are the threads and asyncio tasks that have called ``ctx.once``.
+
+        ``noted`` has the events that this run's own calls have noted, by the name of the call. The error rolls them back, and
+        the redrive accepts their loss too, so it must name them.
+        """
         missing = {(name, event.type) for name, event in self._find_missing(callers)}
         if not missing or any(lacks_events(run["error"]) for run in failed_runs(history)):
             return None
+        further = {(name, event.type) for name, events in noted.items() for event in events}
+        also = f" A redrive may also lack {_list_by_type(further)}." if further else ""
         return EventsNotEmittedAgain(
-            f"this attempt lacks {', '.join(sorted({type for _, type in missing}))}, which another thread or asyncio task "
-            f"may have added for the completed call {min(missing)[0]!r} in an earlier attempt: let the call's function return "
-            "the data, and emit or reply after ctx.once. Then redrive this message; a redrive accepts the attempt as it is"
+            "this attempt lacks events that another thread or asyncio task may have added for a completed call: "
+            f"{_list_by_type(missing)}.{also} Emit or reply after ctx.once, and then redrive this message; a redrive gets the "
+            "stored results, and accepts the attempt as it is"
         )
 
     def _find_missing(self, callers: Container[object]) -> list[tuple[str, UnstoredEvent]]:
