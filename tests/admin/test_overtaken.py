@@ -152,3 +152,29 @@ def test_records_that_have_expired_make_it_unsure(shelf: Shelf, broker: Broker, 
     assert judged(shelf, broker) == ([], ["a1", "b1"], 2), "they expire while they are read"
     monkeypatch.setattr(type(broker), "lag", lambda _, *given: [one._replace(low=3) for one in lag(*given)])
     assert judged(shelf, broker) == ([], ["a1", "b1"], 1)
+
+
+def test_a_topic_that_was_deleted_may_have_had_later_events(shelf: Shelf, broker: Broker) -> None:
+    publish(broker, (b"k1", "a1"), (b"k1", "a2"))
+    shelf.letter("a1", b"k1", offset=0)
+    shelf.inbox("a2", "p")
+    shelf.sql("update {s}.dead_letters set record_log = :log", log=broker.topic_ids([TOPIC])[TOPIC])
+    broker.delete_topic(TOPIC)
+    assert judged(shelf, broker) == ([], ["a1"], 1)
+    broker.create_topic(TOPIC, 1)
+    publish(broker, (b"other", "b1"))
+    broker.set_position("inventory.stock", RecordPosition(TOPIC, 0, 1))
+    assert judged(shelf, broker) == ([], ["a1"], 1)
+
+
+@pytest.mark.parametrize("is_reset", [True, False], ids=["reset", "expired"])
+def test_a_position_before_the_dead_letter_limits_nothing(shelf: Shelf, broker: Broker, is_reset: bool) -> None:
+    publish(broker, (b"k1", "a1"), (b"x", "x1"), (b"x", "x2"), (b"k1", "a2"))
+    shelf.letter("a1", b"k1", offset=0)
+    shelf.inbox("a2", "p")
+    if is_reset:
+        broker.set_position("inventory.stock", RecordPosition(TOPIC, 0, 0))
+    assert judged(shelf, broker) == ([], ["a1"], 0)
+    assert judged(shelf, broker, read_max=2) == ([], ["a1"], 1)
+    broker.trim(TOPIC, partition=0, before=4)
+    assert judged(shelf, broker) == ([], ["a1"], 1)

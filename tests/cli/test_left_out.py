@@ -95,6 +95,24 @@ def test_an_event_with_a_sequence_number_is_not_left_out(bothends, shelf, projec
 
 
 @pytest.mark.slow
+def test_an_event_without_a_sequence_number_can_overtake_one_with_it(bothends, shelf, project):
+    cancelled = """
+@event("order.cancelled", key="order_id", topic="orders.events")
+@dataclass(frozen=True)
+class OrderCancelled:
+    order_id: str
+
+stock.handle(OrderCancelled)(lambda order: None)
+"""
+    numbered = SHOP.replace("topic=", 'sequence="n", topic=').replace('sku: str = "a"', "n: int")
+    (project / "shop.py").write_text(numbered + cancelled)
+    key_goes_on(b"brie")
+    letter = shelf.letter("m1", b"brie", reason="permanent")
+    assert bothends.json(*BY_FILTER)["overtaken_ids"] == [letter]
+    assert taken(shelf) == []
+
+
+@pytest.mark.slow
 def test_a_rejected_event_whose_key_has_continued_is_published_only_on_purpose(bothends, shelf):
     shelf.held(1, "dead", key=b"brie")
     shelf.held(2, "dead", key=b"feta")

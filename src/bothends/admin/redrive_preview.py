@@ -147,14 +147,13 @@ def _may_have_been_handled(letter: DeadLetter, consumer: Consumer | None) -> boo
 def overtaken(
     console: AdminSession, admin: AdminSteps, letters: Sequence[DeadLetter], read_max: int = READ_MAX
 ) -> Steps[OvertakenLetters]:
-    """Finds the dead letters that a redrive would run after later messages of their key. An event with ``sequence=`` is never
-    one of them: the worker applies it in the order of its versions, or ignores it."""
+    """Finds the dead letters that a redrive would run after later messages of their key. If all events of a consumer have
+    ``sequence=``, none is overtaken: the worker applies each in the order of the versions, or ignores it."""
     sequenced = {
         (name, type_)
         for name, consumer in _declared(console, letters).items()
-        if consumer is not None
-        for type_, handler in consumer.handlers.items()
-        if handler.event.sequence is not None
+        if consumer is not None and all(handler.event.sequence is not None for handler in consumer.handlers.values())
+        for type_ in consumer.handlers
     }
     by_arrival = [letter for letter in letters if (letter.consumer, letter.type) not in sequenced]
     return find_overtaken(admin, console.broker_of, by_arrival, read_max)

@@ -28,7 +28,7 @@ _SHOWN = 5
 _IDS_SHOWN = 10
 _NOT_READY: dict[RedriveVerdict, str] = {
     "overtaken": "overtaken (newer events with the same key have been handled)",
-    "unsure": "possibly overtaken (the broker keeps no log or did not respond, or the newer events have expired or are too "
+    "unsure": "possibly overtaken (the broker keeps no log or did not respond, or the newer events are gone or are too "
     "many to check)",
     "maybe_handled": "possibly handled already (the message would take effect twice)",
     "refused": "cannot be redriven",

@@ -5,8 +5,8 @@ row changes from dead to parked. Any worker then runs it; nothing is sent to the
 
 A dead letter is *overtaken* if later messages of its key were already handled: a redrive would apply an old event after newer
 ones. A key has not advanced past the dead letter that holds it. For other dead letters, the broker's log is read from the dead
-letter to the group's position and a little beyond, once per partition and up to a limit. If records before the position have
-expired or were not read, the dead letter counts as overtaken.
+letter to the group's position and a little beyond, once per partition and up to a limit. If records that the consumer may have
+handled have expired, were deleted with their topic or were not read, the dead letter counts as overtaken.
 """
 
 from __future__ import annotations
@@ -250,10 +250,16 @@ def _search_partition(admin: AdminSteps, broker: Broker, group: Sequence[DeadLet
         earlier = [id_ for id_ in by_key.get(record.key, ()) if offsets[id_] < offset and id_ not in certain]
         if earlier and (yield from _was_processed(admin, first.consumer_id, record.headers, ignored, offset < lag.position)):
             certain.update(earlier)
-    is_whole = next(behind, None) is None
-    expired_until = min(lag.low, lag.position)
-    unchecked = {id_ for id_, offset in offsets.items() if not is_whole or offset + 1 < expired_until}
-    return OvertakenLetters(certain, unchecked - certain)
+    has_read_behind, has_read_ahead = (next(records, None) is None for records in (behind, ahead))
+
+    def is_checked(offset: int) -> bool:
+        if offset < 0:  # the deleted topic may have had later records
+            return False
+        if lag.position <= offset:  # a position that was reset or lost does not say how far the consumer has come
+            return has_read_ahead and lag.low <= offset + 1
+        return has_read_behind and min(lag.low, lag.position) <= offset + 1
+
+    return OvertakenLetters(certain, {id_ for id_, offset in offsets.items() if not is_checked(offset)} - certain)
 
 
 def _records(broker: Broker, lag: Lag, begin: int, end: int) -> Iterator[Record]:
