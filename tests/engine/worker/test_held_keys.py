@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import pytest
 
 from bothends import Permanent, Retry, RetryAfter, command
 from bothends.admin import keys
-from bothends.engine.repairs.dead_letters import discard
+from bothends.engine.repairs.dead_letters import discard, edit
 from bothends.engine.repairs.redrive import redrive
 from tests.engine.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.engine.worker.test_repairs import ANNA, do, letters
@@ -144,4 +145,21 @@ def test_a_redriven_refusal_that_meets_a_bug_is_the_letter_that_holds(desk: Desk
     assert desk.deliver(desk.record("3")) == ["parked"]
     assert do(desk, keys.show, desk.consumer.name, b"o1")["dead_letters"] == [first]
     do(desk, discard, second, ANNA)
+    assert desk.retry_keys() == []
+
+
+@pytest.mark.slow
+def test_editing_an_earlier_dead_letter_does_not_make_it_the_one_that_holds(desk: Desk) -> None:
+    errors: dict[str, Exception] = {"1": ValueError(), "2": ValueError()}
+    failing(desk, errors, event=Charge, retry=Retry(1))
+    charge = partial(desk.record, type="order.charge", version=1)
+    assert desk.deliver(charge("1", headers=[("ce_replyto", b"shop.replies")])) == ["dead"]  # its caller is told
+    [first] = letters(desk)
+    do(desk, redrive, first, ANNA)
+    assert desk.retry_keys() == [("1", "dead")]
+    desk.forward(1)  # SQLite's clock has only milliseconds
+    assert desk.deliver(charge("2"), charge("3")) == HELD
+    do(desk, edit, first, b'{"order": "o1"}', ANNA)
+    assert do(desk, keys.show, desk.consumer.name, b"o1")["dead_letters"] == [max(letters(desk))]
+    do(desk, discard, first, ANNA)
     assert desk.retry_keys() == []

@@ -101,7 +101,9 @@ def edit(admin: AdminSteps, letter_id: int, body: bytes | None, actor: AuditActo
     if (old is None) == (body is None) and (old is None or bytes(old) == body):
         return False
     new_hash = content_hash(body)
-    yield from dead_letter_rows.replace_body(admin, letter_id, body, new_hash)
+    # A redriven dead letter that changed after another one of its key had failed would be taken for the one that holds the key.
+    keeps_time = letter.redrives > 0 and (yield from is_held_by_other_letter(admin, letter))
+    yield from dead_letter_rows.replace_body(admin, letter_id, body, new_hash, keeps_time=keeps_time)
     detail = {"message_id": letter.message_id, "hash": hex_of(old_hash), "edited_hash": new_hash.hex()}
     yield from audit(admin, actor, "dead edit", f"dead letter {letter_id}", detail)
     return True
@@ -150,5 +152,5 @@ def release_held_key(admin: AdminSteps, letter: DeadLetter) -> Steps[bool]:
 
 
 def is_held_by_other_letter(admin: AdminSteps, letter: DeadLetter) -> Steps[bool]:
-    """Returns whether a dead letter other than ``letter`` blocks the same key. Call it only for a key that is held."""
+    """Returns whether a dead letter other than ``letter`` blocks the same key, provided that the key is held."""
     return (yield from dead_letter_rows.holding(admin, letter.queue)) not in ([], [letter.id])

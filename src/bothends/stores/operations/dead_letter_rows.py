@@ -362,9 +362,11 @@ def holders_among(admin: AdminSteps, ids: Sequence[int]) -> Steps[set[int]]:
     return {id_ for (id_,) in result.rows}
 
 
-def replace_body(admin: AdminSteps, letter_id: int, body: bytes | None, edited_hash: bytes) -> Steps[None]:
-    """Replaces a dead letter's body. The hash of the original body is kept. Runs in the caller's transaction."""
-    query = "update {s}.dead_letters set body = :body, edited_hash = :hash, changed_at = {now} where id = :id"
+def replace_body(admin: AdminSteps, letter_id: int, body: bytes | None, edited_hash: bytes, *, keeps_time: bool) -> Steps[None]:
+    """Replaces a dead letter's body. The hash of the original body is kept, and with ``keeps_time`` also the time of its last
+    change. Runs in the caller's transaction."""
+    changed_at = "changed_at" if keeps_time else "{now}"
+    query = f"update {{s}}.dead_letters set body = :body, edited_hash = :hash, changed_at = {changed_at} where id = :id"
     yield admin.sql(query, body=body, hash=edited_hash, id=letter_id)
 
 
