@@ -257,6 +257,15 @@ def test_retries_without_end_are_stopped_with_what_still_waits() -> None:
             h.settle()
 
 
+def test_two_dozen_messages_of_one_key_can_use_up_their_attempts() -> None:
+    shop = shops.make(Retry(then="pass"))
+    shop.fail = fails(10**9)
+    with Harness(shop.orders, shop.stock) as h:
+        stocked(h)
+        place(h, shop, *[OrderPlaced("1")] * 24)
+        assert len(h.settle().dead) == 24
+
+
 def test_too_many_missed_runs_are_stopped_with_the_next_step() -> None:
     service, runs = Service("billing"), []
 

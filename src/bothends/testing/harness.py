@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 __all__ = ["Dead", "Harness"]
 
-ROUNDS_MAX = 200
+ROUNDS_MAX = 300
 """Largest number of rounds in one ``settle``. Each event that is caused by another, and each retry, takes one round."""
 _LIMITED_ROUNDS_MAX = 50_000
 """The number of extra rounds allowed while messages wait for a limit or an unavailable system, since a round may then handle
