@@ -92,6 +92,9 @@ def audit():
 def gone(how):
     Effect.objects.create(name="never")
     note.enqueue("never")
+    if how.startswith("group"):
+        inner = ExceptionGroup("inner", [Effect.DoesNotExist()])
+        raise ExceptionGroup("outer", [inner] if how == "group" else [inner, KeyError()])
     Effect.objects.get(pk=0) if how == "missing" else 1 / 0
 
 @task
@@ -194,6 +197,14 @@ def test_an_ignored_error_rolls_the_task_back_and_is_no_failure(project):
     assert sorted(finished(project)) == ["gone FAILED ZeroDivisionError", "gone SUCCESSFUL None"]
     assert (len(dead(project)), effects(project)) == (1, [])
     assert project.sql(f"select count(*) from {project.table('inbox')}") == [(2,)]
+
+
+def test_an_exception_group_is_ignored_if_all_of_its_errors_are(on_sqlite):
+    options = "{'retry': Retry(attempts=1), 'ignore': ['shop.models.Effect.DoesNotExist']}"
+    start(on_sqlite, options, "gone.enqueue('group'), gone.enqueue('group with a bug')")
+    on_sqlite.until(lambda: len(finished(on_sqlite)) == 2)
+    assert sorted(finished(on_sqlite)) == ["gone FAILED ExceptionGroup", "gone SUCCESSFUL None"]
+    assert effects(on_sqlite) == []
 
 
 def test_the_most_specific_options_count_and_a_name_that_leads_nowhere_is_reported(on_sqlite):

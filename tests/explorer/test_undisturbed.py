@@ -79,7 +79,15 @@ def test_a_handler_that_fails_undisturbed_on_postgresql_fails_the_check(postgres
     assert 'relation "stok" does not exist' in report.unchecked[0].ending[0]
 
 
-@pytest.mark.parametrize("error", [Permanent("sold out", reason="sold_out"), LookupError("no such customer")], ids=repr)
+@pytest.mark.parametrize(
+    "error",
+    [
+        Permanent("sold out", reason="sold_out"),
+        LookupError("no such customer"),
+        ExceptionGroup("tasks", [Permanent("sold out")]),
+    ],
+    ids=repr,
+)
 def test_a_message_that_the_handler_refuses_is_no_failure(error: Exception) -> None:
     def refuses(paid: Paid, ctx: Context[sqlite3.Connection]) -> None:
         raise error

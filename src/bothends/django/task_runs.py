@@ -119,7 +119,10 @@ class TaskRun:
                 value = function(*context, *running.args, **running.kwargs)
                 if self._scope.begun:
                     refuse_broken(connections[self._alias])  # leaving the block would otherwise roll back silently
-        except ignored as error:
+        except Exception as error:
+            is_group_of_ignored = isinstance(error, ExceptionGroup) and error.split(ignored)[1] is None
+            if not (isinstance(error, ignored) or is_group_of_ignored):
+                raise
             _log.info("task_error_ignored", task=task.module_path, error=error)
             return None
         _refuse_unfinished(value)

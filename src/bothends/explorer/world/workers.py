@@ -19,7 +19,7 @@ from functools import partial
 from typing import Any
 
 from bothends.brokers.contract import StartAt, Subscription
-from bothends.core.consuming import DeliveryOutcome
+from bothends.core.consuming import DeliveryOutcome, members_of
 from bothends.core.retry import FEW_ATTEMPTS, Retry
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
 from bothends.engine.handling.running.runner import SyncHandlerRunner
@@ -471,7 +471,8 @@ class SimulatedConsumer:
             raise called.error  # A KeyboardInterrupt is meant for the check, not for the handler.
         together = self._recording.message
         if called is not None and called.error is not None:
-            refused = isinstance(called.error, (Permanent, Transient, *self.consumer.retry.permanent))
+            refusals = (Permanent, Transient, *self.consumer.retry.permanent)
+            refused = any(isinstance(member, refusals) for member in members_of(called.error))
             self._raised |= dict.fromkeys(labels, (self._recording.line_of(called.error), refused))
         elif called is not None and not self._recording.dead:
             for label in labels:
