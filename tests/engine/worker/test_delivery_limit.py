@@ -34,6 +34,12 @@ def queue(channel: Any, topic_prefix: str) -> Iterator[str]:
     channel.queue_delete(name)
 
 
+@pytest.fixture
+def _all_worn(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A test cannot wear a message out while a worker reads the queue."""
+    monkeypatch.setattr("bothends.brokers.rabbitmq.queue_reader._is_endangered", lambda *_: True)
+
+
 def wear(amqp_url: str, queue: str, times: int) -> None:
     """Takes the first message of the queue and returns it, as a worker does that ends with the message in hand."""
     with Connection(pika.URLParameters(amqp_url)) as connection:
@@ -65,6 +71,21 @@ def test_a_message_at_the_limit_survives_a_stop_during_its_run(
 
 
 @pytest.mark.slow
+def test_a_count_that_a_publisher_has_forwarded_means_nothing(desk: Desk, broker: Broker, channel: Any, queue: str) -> None:
+    parked = []
+
+    def handler(event: Any, ctx: Any) -> None:
+        parked.append(desk.rows("id", "parked"))
+
+    desk.declare(handler, effects=True, topic=f"queue:{queue}", ordered=False)
+    send(channel, queue, [1], headers={"x-delivery-count": 19})
+    with working(desk, broker):
+        until(lambda: parked)
+    assert parked == [[]]
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("_all_worn")
 def test_a_message_is_stored_while_no_handler_is_free_and_then_runs_once(
     amqp_url: str, desk: Desk, broker: Broker, channel: Any, queue: str
 ) -> None:
@@ -79,11 +100,11 @@ def test_a_message_is_stored_while_no_handler_is_free_and_then_runs_once(
 
     desk.declare(handler, effects=True, topic=f"queue:{queue}", ordered=False, concurrency=1)
     # The worker acknowledges the first message when it has stored it, and so gets the second while its only thread is busy.
-    send(channel, queue, [1], headers={"x-delivery-count": 19})
+    send(channel, queue, [1])
     with working(desk, broker):
         try:
             assert running.wait(HANG_S)
-            send(channel, queue, [2, 3], headers={"x-delivery-count": 19})
+            send(channel, queue, [2, 3])
             until(lambda: len(desk.rows("id", "parked")) == 3)
         finally:
             may_end.set()
@@ -92,6 +113,7 @@ def test_a_message_is_stored_while_no_handler_is_free_and_then_runs_once(
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("_all_worn")
 @pytest.mark.parametrize("trouble", ["duplicate", "outage"])
 def test_a_message_that_is_not_parked_is_handled_as_usual(
     desk: Desk, broker: Broker, channel: Any, queue: str, monkeypatch: pytest.MonkeyPatch, trouble: str
@@ -104,6 +126,6 @@ def test_a_message_that_is_not_parked_is_handled_as_usual(
         monkeypatch.setattr("bothends.engine.worker.delivery_limit._park", fail)
     with working(desk, broker):
         for count, numbers in enumerate([[1], [1, 2]], 1):
-            send(channel, queue, numbers, headers={"x-delivery-count": 19})
+            send(channel, queue, numbers)
             until(lambda count=count: len(desk.effects()) == count)
     assert sorted(desk.effects()) == ids([1, 2])

@@ -50,9 +50,9 @@ def queue_refusal(topic: str, error: ChannelClosedByBroker) -> PublishError:
     )
 
 
-def _is_endangered(properties: Any) -> bool:
-    count = (properties.headers or {}).get("x-delivery-count")
-    return isinstance(count, int) and count >= _REDELIVERIES_MAX
+def _is_endangered(method: Any, properties: Any) -> bool:
+    count = (properties.headers or {}).get("x-delivery-count")  # on a first delivery, a publisher has forwarded it
+    return method.redelivered and isinstance(count, int) and count >= _REDELIVERIES_MAX
 
 
 class RabbitQueueReader(RabbitChannelReceiver):
@@ -81,7 +81,7 @@ class RabbitQueueReader(RabbitChannelReceiver):
         super().__init__(connection, wake, PREFETCH)
 
     def _arrive(self, _: Channel, method: Any, properties: Any, body: bytes) -> None:
-        add = self._arrived.appendleft if _is_endangered(properties) else self._arrived.append
+        add = self._arrived.appendleft if _is_endangered(method, properties) else self._arrived.append
         add((method, properties, body, time.monotonic()))
         self._wake()
 
@@ -148,12 +148,12 @@ class RabbitQueueReader(RabbitChannelReceiver):
             except PublishError as error:
                 raise QueueLost(str(error), deleted=self._was_deleted()) from error
         taken: list[QueueDelivery] = []
-        while self._arrived and (len(taken) < most or _is_endangered(self._arrived[0][1])):
+        while self._arrived and (len(taken) < most or _is_endangered(*self._arrived[0][:2])):
             method, properties, body, _ = self._arrived.popleft()
             offset = next(self._offsets)
             self._unsettled[offset] = method
             record = record_of(self._partition, offset, properties, method.routing_key, body, self._log)
-            taken.append(QueueDelivery(record, method.delivery_tag, method.redelivered, _is_endangered(properties)))
+            taken.append(QueueDelivery(record, method.delivery_tag, method.redelivered, _is_endangered(method, properties)))
         return taken
 
     def _check_type_after_pause(self, wanted: int) -> None:
