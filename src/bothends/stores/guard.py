@@ -250,8 +250,7 @@ class Guard:
         raise NotImplementedError
 
     def withdraw_savepoint(self) -> None:
-        """Drops the requested savepoint if no statement has needed it."""
-        raise NotImplementedError
+        """Drops the requested savepoint if it has not been sent yet."""
 
     def build_rollback_to_savepoint(self) -> Sql | None:
         """Returns the statement that undoes everything since ``request_savepoint``, or None if the connection cannot take

@@ -1,6 +1,7 @@
 """A message that fails, or waits for a lock, does not make the other messages of its transaction run again."""
 
 import asyncio
+import sqlite3
 import threading
 from collections import Counter
 from contextlib import nullcontext, suppress
@@ -164,6 +165,17 @@ def test_a_write_to_a_blob_is_undone(desk):
     assert desk.sql("select amount from stock where rowid = :row", row=row) == [(b"\0",)]
 
 
+@pytest.mark.parametrize("store", ["sqlite"], indirect=True)
+@pytest.mark.parametrize("goes_on", [False, True])
+def test_a_write_on_a_cursor_that_the_connection_has_not_made_is_undone(desk, goes_on):
+    def write(desk, ctx):
+        sqlite3.Cursor(ctx.connection).execute(insert(desk, "x"))
+        if goes_on:
+            desk.note(ctx)
+
+    deliver_with_failing_c(desk, then_raise(write))
+
+
 @slow
 @pytest.mark.parametrize("failure", ["violation", "flush", "timeout"])
 async def test_a_failing_coroutine_repeats_no_other_message(desk, failure):
@@ -217,6 +229,24 @@ def test_a_run_that_destroys_its_savepoint_loses_no_other_message(desk, ending):
 
     assert desk.declare(handler).deliver(*records(desk)) == ["processed", "processed", "parked", "processed", "parked"]
     assert desk.effects() == ["a1", "b1", "d1"]
+
+
+@slow
+def test_a_run_that_destroys_its_savepoint_and_succeeds_does_not_harm_the_next(desk):
+    runs = []
+
+    def handler(event, ctx):
+        runs.append(ctx.message.id)
+        if event.order == "a":
+            ctx.connection.execute("savepoint first")
+        desk.note(ctx)
+        if event.order == "b":
+            ctx.connection.execute("release first")
+        if event.order == "c":
+            raise ValueError
+        ctx.emit(Booked(event.order))
+
+    assert_only_c_has_failed(desk, desk.declare(handler).deliver(*records(desk)[:4]), runs)
 
 
 @slow

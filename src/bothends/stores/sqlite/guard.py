@@ -74,7 +74,6 @@ class GuardedSqliteConnection(Guard, sqlite3.Connection):
         self._was_open = False
         self._wrapper_calls = 0
         """The calls that aiosqlite's thread has not finished."""
-        self._is_savepoint_due = False
         self._has_savepoint = False
 
     @property
@@ -185,29 +184,27 @@ class GuardedSqliteConnection(Guard, sqlite3.Connection):
         before = self.guarded
         super().move(to)
         if self.guarded != before:
-            self._is_savepoint_due = self._has_savepoint = False
+            self._has_savepoint = False
             if self.rolled_back:  # removing an authorizer alone would leave a cached ROLLBACK without effect
                 super().set_authorizer(lambda *_: sqlite3.SQLITE_OK)
             super().set_authorizer(None if before else self._authorize)
 
     def request_savepoint(self) -> None:
-        self._is_savepoint_due = True
-
-    def withdraw_savepoint(self) -> None:
-        self._is_savepoint_due = False
+        """Makes the savepoint at once. That costs no round trip, and a blob or a ``sqlite3.Cursor(connection)`` can write
+        without passing ``check_statement``. It replaces the previous call's, so that a rollback cannot lead to that one."""
+        self.statement_count += 1
+        had_savepoint, self._has_savepoint = self._has_savepoint, False
+        with self.statement_lock, suppress(sqlite3.Error):  # without a savepoint, a failure rolls back the whole transaction
+            self._close_results()  # SQLite refuses while an earlier handler's RETURNING has unread rows
+            cursor = sqlite3.Cursor(self)
+            if had_savepoint:
+                with suppress(sqlite3.OperationalError):  # a handler has released it, together with an older one
+                    cursor.execute(f"release {_SAVEPOINT}")
+            cursor.execute(_SAVEPOINT)
+            self._has_savepoint = True
 
     def build_rollback_to_savepoint(self) -> Sql | None:
-        return Sql(_ROLLBACK_TO_SAVEPOINT, rows=False) if self.in_transaction else None
-
-    def _make_savepoint(self) -> None:
-        """Replaces the previous call's savepoint, so that there is never more than one to which a rollback could lead."""
-        self._close_results()  # SQLite refuses while an earlier handler's RETURNING has unread rows
-        cursor = sqlite3.Cursor(self)
-        if self._has_savepoint:
-            cursor.execute(f"release {_SAVEPOINT}")
-            self._has_savepoint = False
-        cursor.execute(_SAVEPOINT)
-        self._is_savepoint_due, self._has_savepoint = False, True
+        return Sql(_ROLLBACK_TO_SAVEPOINT, rows=False) if self._has_savepoint and self.in_transaction else None
 
     def set_authorizer(self, *_: Any, **__: Any) -> None:
         self.refuse("called set_authorizer()")
@@ -235,8 +232,6 @@ class GuardedSqliteConnection(Guard, sqlite3.Connection):
         self.refuse_if_cut()
         self.admit()
         is_open = self.in_transaction  # in every phase, since other threads get this answer during the statement
-        if self._is_savepoint_due and is_open:
-            self._make_savepoint()
         if self.phase is ConnectionGuardPhase.HANDLER:
             if not is_open:
                 self.refuse_after_the_end()
@@ -253,11 +248,6 @@ class GuardedSqliteConnection(Guard, sqlite3.Connection):
 
     def executescript(self, sql: str) -> Any:
         return self.cursor().executescript(sql)
-
-    def blobopen(self, *arguments: Any, **options: Any) -> sqlite3.Blob:
-        with self.statement_lock:
-            self.check_statement("")
-            return super().blobopen(*arguments, **options)
 
     def cursor(self, factory: Any = sqlite3.Cursor) -> Any:
         with self.statement_lock:
