@@ -142,3 +142,22 @@ def test_the_log_is_not_read_from_a_cursor_between_the_first_numbers_of_two_move
     assert list(dict.fromkeys(pg_log.bodies("t"))) == [b"quick", b"first", b"second"]
     assert polled(running, "within a transaction")
     pg_log.until(lambda: source(running) == "wal")
+
+
+@pytest.mark.slow
+def test_a_moved_event_from_the_log_is_held_under_its_last_number(pg_log: Rig) -> None:
+    """Under its first number it would be released too early, and polling would hold it a second time."""
+    reading(pg_log).stop()
+    free_slot(pg_log)
+    with closing(pg_log.store.connect()) as slow:
+        slow.begin()
+        slow.execute(pg_log.insert("t", b"k", b"slow"))
+        pg_log.add("t", b"k", b"quick")
+        slow.commit()
+    reading(pg_log)
+    pg_log.until(lambda: len(pg_log.held()) == 2)  # the topic is missing
+    numbers = "select seq, body from bothends.{} order by seq"
+    assert pg_log.sql(numbers.format("held")) == pg_log.sql(numbers.format("outbox"))
+    pg_log.broker.create_topic("t", 1)
+    pg_log.until(pg_log.drained)
+    assert pg_log.bodies("t") == [b"quick", b"slow"]

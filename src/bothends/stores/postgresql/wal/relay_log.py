@@ -159,9 +159,15 @@ class WalRelaySteps:
                 "reasons": [h.reason for h, _ in holds],
                 "errors": [h.error for h, _ in holds],
             }
+            # An event that was moved at COMMIT comes with its first number, but only the one in the table has the commit order.
+            # The row is missing if queries do not see its commit yet. `seq + 0` makes PostgreSQL use the index on the id.
+            number = (
+                f"coalesce((select min(o.seq + 0) from {self._s}.outbox o "
+                "where o.id = r.id and o.source = r.source and o.seq + 0 >= r.seq and o.key = r.key), r.seq)"
+            )
             ctes.append(
                 f"held as (insert into {self._s}.held (seq, lane, {FIELDS}, state, passed, reason, error) "
-                f"select r.seq, {self._s}.lane(r.key, r.seq), {_listed('r')}, case r.state when 'passed' then 'dead' else "
+                f"select {number}, {self._s}.lane(r.key, r.seq), {_listed('r')}, case r.state when 'passed' then 'dead' else "
                 "r.state end, r.state = 'passed', r.reason, r.error from me, "
                 f"unnest({_arrays('h')}, :states::text[], :reasons::text[], :errors::text[]) "
                 f"r (seq, {FIELDS}, state, reason, error) on conflict (seq) do nothing)"
