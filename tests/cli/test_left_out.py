@@ -125,3 +125,14 @@ def test_a_rejected_event_whose_key_has_continued_is_published_only_on_purpose(b
     assert bothends.json("dead", "redrive", "1", "--outbox", "--dry-run")["total"] == 1
     bothends("dead", "redrive", "--outbox", "--include-overtaken", "--yes")
     assert shelf.sql(requested) == [(1,), (2,), (3,)]
+
+
+@pytest.mark.slow
+def test_a_filter_does_not_accept_the_loss_of_events(bothends, shelf):
+    letter = shelf.letter("m1", None, reason="outcome_unknown")
+    shelf.sql("update {s}.dead_letters set error = 'EventsNotEmittedAgain: this attempt lacks events'")
+    done = bothends.json(*BY_FILTER, "--include-overtaken")
+    assert (taken(shelf), done["left_out"], done["incomplete_ids"]) == ([], 1, [letter])
+    assert "could lose events" in bothends(*BY_FILTER, "--dry-run")
+    bothends("dead", "redrive", str(letter), "--detach", "--yes")
+    assert taken(shelf) == [letter]

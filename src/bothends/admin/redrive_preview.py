@@ -11,6 +11,7 @@ from typing import Literal
 from bothends.admin import dead_letters
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.core.message_names import CELERY_TASK_TYPE
+from bothends.core.open_calls import lacks_events
 from bothends.engine.repairs.dead_letters import DeadLetterFilter
 from bothends.engine.repairs.redrive import (
     READ_MAX,
@@ -29,10 +30,11 @@ from bothends.stores.steps import Steps, run
 
 QUICK_READ_MAX = 2_000
 """Largest number of a partition's records that a page of the dashboard reads."""
-RedriveVerdict = Literal["ready", "overtaken", "unsure", "maybe_handled", "refused", "needless", "expired"]
-"""What a redrive would do with a dead letter. ``unsure``: it may be overtaken, which could not be checked. ``needless``: its
-message was already handled, or is already waiting to run. ``expired``: it is a request that will be answered with ``expired``,
-and not carried out."""
+RedriveVerdict = Literal["ready", "overtaken", "unsure", "maybe_handled", "incomplete", "refused", "needless", "expired"]
+"""What a redrive would do with a dead letter. ``unsure``: it may be overtaken, which could not be checked. ``incomplete``: its
+handler did not emit a completed call's events again, which a redrive would accept. ``needless``: its message was already
+handled, or is already waiting to run. ``expired``: it is a request that will be answered with ``expired``, and not carried
+out."""
 
 
 @dataclass
@@ -79,7 +81,7 @@ def plan(
     Dead letters that are left out do not count towards the limit, since they would otherwise hide the rest from every later
     redrive. A plan that ``is_quick``, for a page, counts them, reads less of each topic, and has the database's time limit.
     """
-    result = RedrivePlan(() if wanted.ids else ("maybe_handled",))
+    result = RedrivePlan(() if wanted.ids else ("maybe_handled", "incomplete"))
     if not takes_overtaken(wanted, include_overtaken):
         result.harmful += ("overtaken", "unsure")
     admin = database.store.admin
@@ -128,6 +130,8 @@ def _judge(
             verdicts[letter.id] = "expired"
         elif _may_have_been_handled(letter, declared[letter.consumer]):
             verdicts[letter.id] = "maybe_handled"
+        elif lacks_events(letter.error):
+            verdicts[letter.id] = "incomplete"
     runs = [letter for letter in letters if letter.id not in verdicts]
     found = yield from overtaken(console, admin, runs, read_max)
     for letter in runs:

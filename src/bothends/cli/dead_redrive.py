@@ -31,6 +31,7 @@ _NOT_READY: dict[RedriveVerdict, str] = {
     "unsure": "possibly overtaken (the broker keeps no log or did not respond, or the newer events are gone or are too "
     "many to check)",
     "maybe_handled": "possibly handled already (the message would take effect twice)",
+    "incomplete": "incomplete (a retry has not emitted the events of a completed call)",
     "refused": "cannot be redriven",
     "needless": "already handled or waiting",
     "expired": "expired (requests past their deadline are closed without being run)",
@@ -149,6 +150,7 @@ def _say_left_out(planned: RedrivePlan, app: str | None) -> None:
             f"could overwrite newer data. To run one out of order, {by_id}; to run all, add --include-overtaken",
         ),
         (planned.ids("maybe_handled"), f"could take effect twice. If the effect of one is missing, {by_id}"),
+        (planned.ids("incomplete"), f"could lose events. Once you have done what the error of one advises, {by_id}"),
     ):
         if ids and planned.verdicts[ids[0]] in planned.harmful:
             listed = " ".join(map(str, ids[:_IDS_SHOWN])) + (" ...; --json lists all" if len(ids) > _IDS_SHOWN else "")
@@ -167,6 +169,7 @@ def _counts(planned: RedrivePlan) -> dict[str, Any]:
         "left_out": len(planned.left_out),
         "overtaken_ids": overtaken,
         "maybe_handled_ids": planned.ids("maybe_handled"),
+        "incomplete_ids": planned.ids("incomplete"),
         "refused_ids": list(planned.refusals),
     }
 
