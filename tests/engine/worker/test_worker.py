@@ -153,7 +153,7 @@ def test_handlers_that_ended_after_their_timeout_do_not_add_up_to_a_restart(desk
             lambda: sum(isinstance(one, MessageFailed) for one in told) > int(ctx.message.id)
         )  # until its own timeout is reported
 
-    desk.declare(handler, timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))
+    desk.declare(handler, timeout_s=0.1, concurrency=1, retry=Retry(attempts=1, then="pass"))
     publish(broker, desk, [(str(n), "k") for n in range(ABANDONED_MAX + 1)])
     with working(desk, broker, retire_process=retirement, observe=told.append) as worker:
         until(lambda: lag(desk, broker) == 0)
