@@ -56,7 +56,7 @@ NAMES = (
     "check",
     "scale",
 )
-_COMPARING = ("worker", "brokers", "baseline", "deliveries", "celery_calls", "idle")
+_COMPARING = ("worker", "brokers", "baseline", "deliveries", "celery_calls", "idle", "consumers", "enqueue")
 RESULTS = Path(__file__).parent / "results"
 PAGE = Path(__file__).parents[1] / "docs" / "benchmarks.md"
 ROUNDS_MAX = 1000
@@ -131,7 +131,7 @@ def main(arguments: list[str] | None = None) -> int:
     if only and options.names not in (["peers"], ["brokers"]):
         parser.error("--only goes with the one name peers, or brokers")
     if options.against and options.names not in [[name] for name in _COMPARING]:
-        parser.error("--against goes with the one name worker, brokers, baseline, deliveries, celery_calls or idle")
+        parser.error(f"--against goes with the one name {', '.join(_COMPARING[:-1])} or {_COMPARING[-1]}")
     names = [] if options.page else options.names or [name for name in NAMES if name != "baseline"]
     kept = not (options.quick or only or options.against or names == ["baseline"])
     results: dict[str, dict[str, Any] | None] = {}

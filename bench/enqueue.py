@@ -8,7 +8,7 @@ from typing import Any
 
 import psycopg
 
-from bench import places
+from bench import commits, places
 from bench.figures import figure, goal, percentile, report
 from bothends import Service
 from bothends.base.codecs.outbox_rows import outbox_row
@@ -28,8 +28,10 @@ INSERT_ROW = (
 Connection = psycopg.Connection[Any]
 
 
-def measure(rounds: int | None = None, quick: bool = False) -> dict[str, Any]:
+def measure(rounds: int | None = None, quick: bool = False, against: str | None = None) -> dict[str, Any]:
     rounds = rounds or (ROUNDS_QUICK if quick else ROUNDS)
+    if against:
+        return commits.compare(against, rounds)
     with places.database() as url:
         seconds = run(url, rounds)
     medians = {kind: _medians(times) for kind, times in seconds.items()}

@@ -37,8 +37,8 @@ alternately. Each figure is the median of several rounds, with the lowest and hi
 percentile.
 
 `make bench` runs all benchmarks in one to two hours, and writes this page. `bench/results/` has each benchmark's full method
-and more figures. To compare the current code with another commit, run `make bench-deliveries` or `make bench-baseline` (a
-backlog of one consumer) with `ARGS="--against COMMIT"`.
+and more figures. To compare the current code with another commit, run `make bench-deliveries`, `make bench-consumers`,
+`make bench-enqueue` or `make bench-baseline` (a backlog of one consumer) with `ARGS="--against COMMIT"`.
 """
 
 PEERS = """\

@@ -9,6 +9,7 @@ from typing import Any
 
 from bench.consumers.running import contender
 from bench.figures import figure, goal, ratios, report
+from bench.worker import code_of
 
 __all__ = ["measure"]
 
@@ -35,11 +36,14 @@ _LIFE, _PEERS_EVERY = 10, 5
 """Rounds after which bothends and the bare loop are started anew, and of which the peers take part in one."""
 
 
-def measure(rounds: int | None, quick: bool) -> dict[str, Any]:
+def measure(rounds: int | None, quick: bool, against: str | None = None) -> dict[str, Any]:
     rounds = rounds or (1 if quick else 20)
+    if against:
+        return _compare(against, rounds)
     figures, goals = {}, []
     for handler in MESSAGES:
-        rates, label = _rounds(handler, rounds, quick), handler.replace("-", "_")
+        sizes = {name: size for name, size in MESSAGES[handler].items() if not (quick and name in PEERS)}
+        rates, label = _rounds(handler, sizes, rounds), handler.replace("-", "_")
         figures |= {f"{label}_{name}_per_s": figure(list(seen.values()), "events/s") for name, seen in rates.items()}
         for other, limit in {"one_thread": 0.95, "bare_loop": 0.7, **PEERS}.items():
             if other in rates:
@@ -60,12 +64,31 @@ def measure(rounds: int | None, quick: bool) -> dict[str, Any]:
     )
 
 
-def _rounds(handler: str, rounds: int, quick: bool) -> dict[str, dict[int, float]]:
-    """Returns each contender's rates, by the number of the round.
+def _compare(against: str, rounds: int) -> dict[str, Any]:
+    figures, goals = {}, []
+    with code_of(against) as older:
+        for handler in [name for name in MESSAGES if name != "waiting"]:
+            sizes = dict.fromkeys(("bothends", "before"), MESSAGES[handler]["bothends"])
+            now, before = (list(rates.values()) for rates in _rounds(handler, sizes, rounds, older).values())
+            figures |= {f"{handler}_now_per_s": figure(now, "events/s"), f"{handler}_before_per_s": figure(before, "events/s")}
+            ratio = figures[f"{handler}_ratio"] = figure(ratios(now, before), "times the older commit", 2)
+            goals.append(goal(handler, ratio, "at least", 0.8 if handler == "driver" else 0.9))
+    return report(
+        "Consumers, against an older version",
+        "Each commit has one worker process with default settings, and they get a backlog in turn.",
+        "A database on another host.",
+        setting={"rounds": rounds, "against": against},
+        figures=figures,
+        goals=goals,
+    )
+
+
+def _rounds(handler: str, sizes: dict[str, int], rounds: int, older: Path | None = None) -> dict[str, dict[int, float]]:
+    """Returns the rates of the contenders in ``sizes``, by the number of the round. The contender ``before`` runs ``older``.
 
     A shared host's speed changes within seconds, so turns are short, and their order is reversed each round. Two processes of
     the same program also differ by some percent for as long as they live, so close contenders are started several times."""
-    names = [name for name in MESSAGES[handler] if not (quick and name in PEERS)]
+    names = list(sizes)
     rates: dict[str, dict[int, float]] = {name: {} for name in names}
     turns: dict[str, Callable[[], float]] = {}
     with ExitStack() as peers, ExitStack() as close:
@@ -73,11 +96,8 @@ def _rounds(handler: str, rounds: int, quick: bool) -> dict[str, dict[int, float
             if number % _LIFE == 0:
                 close.close()
                 for name in [name for name in names if number == 0 or name not in PEERS]:
-                    turns[name] = (
-                        (peers if name in PEERS else close)
-                        .enter_context(contender(handler, name, MESSAGES[handler][name]))
-                        .handle_backlog
-                    )
+                    starting = contender(handler, name, sizes[name], code=older if name == "before" else None)
+                    turns[name] = (peers if name in PEERS else close).enter_context(starting).handle_backlog
                     turns[name]()  # warms it up
             for name in reversed(names) if number % 2 else names:
                 if name not in PEERS or number % _PEERS_EVERY == 0:

@@ -75,9 +75,10 @@ class Contender:
 
 @contextmanager
 def contender(
-    handler: str, name: str, messages: int, *, connections: int = 8, round_trip_s: float = 0.0
+    handler: str, name: str, messages: int, *, connections: int = 8, round_trip_s: float = 0.0, code: Path | None = None
 ) -> Iterator[Contender]:
-    """Starts a contender. A peer's handlers get ``connections``, and bothends keeps its default."""
+    """Starts a contender. A peer's handlers get ``connections``, and bothends keeps its default. ``code`` is an older
+    commit's source, which runs on today's tables."""
     with (
         places.database(tables=name not in PEERS) as url,
         psycopg.connect(url, autocommit=True) as database,
@@ -85,17 +86,17 @@ def contender(
     ):
         database.execute("create table account as select id, 0 as balance from generate_series(0, 999) id")
         database.execute("alter table account add primary key (id)")
-        with _running(url, link.url if link else url, handler, name, messages, connections) as process:
+        with _running(url, link.url if link else url, handler, name, messages, connections, code) as process:
             yield Contender(f"{name} with {handler}", messages, process, database, link)
 
 
 @contextmanager
 def _running(
-    url: str, worker_url: str, handler: str, contender: str, messages: int, connections: int
+    url: str, worker_url: str, handler: str, contender: str, messages: int, connections: int, code: Path | None
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Runs a contender, which makes a backlog for each line of its input. Shows its output if the block fails."""
-    program = "bothends" if contender == "one_thread" else contender
-    paths = [os.environ.get("PYTHONPATH", ""), HERE.parents[1]]
+    program = "bothends" if contender in ("one_thread", "before") else contender
+    paths = [os.environ.get("PYTHONPATH", ""), HERE.parents[1]] if code is None else [code, code.parent]
     if contender in PEERS:
         paths.append(fetching.packages("consumers", HERE / "peers.txt"))
     environment = os.environ | {
@@ -112,6 +113,7 @@ def _running(
         process = subprocess.Popen(
             [sys.executable, "-m", f"bench.consumers.with_{program}"],
             env=environment,
+            cwd=code and code.parent,
             stdout=output,
             stderr=output,
             stdin=subprocess.PIPE,
