@@ -167,7 +167,7 @@ def test_a_consumer_goes_on_where_an_operator_says(bothends: Cli, shelf: Shelf) 
     assert "is already at that position" in bothends(*fifth)
     for wrong in (["--to", "5"], ["--to", "99", "--partition", "0"], ["--to", "soon"], ["--to", "2026-01-01T00:00:00"]):
         bothends("consumers", "reset", "stock", *wrong, status=2)
-    assert [verb for (verb,) in shelf.sql("select verb from {s}.audit")] == ["consumers reset"] * 3
+    assert [verb for (verb,) in shelf.sql("select verb from {s}.audit")] == ["consumers reset"] * 4
     broker.close()
 
 

@@ -26,6 +26,7 @@ from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql
 from bothends.testing import Harness
+from bothends.testing.clock import hasten_retries
 from tests.acceptance.recipes import log_of, started
 from tests.waiting import HANG_S, until
 
@@ -183,6 +184,18 @@ def add(harness: Harness, service: Service, *events: object) -> None:
 def elapsed_s(harness: Harness) -> float:
     """Returns how far the harness has moved its clock."""
     return harness._stage.clock.forwarded_s
+
+
+def record_delays(monkeypatch: pytest.MonkeyPatch) -> list[float]:
+    """Returns a list that gets the seconds of each wait for a retry, which a harness with one database skips."""
+    delays_s: list[float] = []
+
+    def hasten(store: Any, seconds: float) -> Any:
+        delays_s.append(seconds)
+        return hasten_retries(store, seconds)
+
+    monkeypatch.setattr("bothends.testing.harness.hasten_retries", hasten)
+    return delays_s
 
 
 class Deployment:

@@ -10,7 +10,7 @@ import pytest
 from bothends.testing import Harness
 from tests.acceptance.recipes import write_files
 from tests.docs.pages import ROOT
-from tests.docs.recipe_servers import Deployment, SmtpServer, add, edit, elapsed_s, importing, make_certificate
+from tests.docs.recipe_servers import Deployment, SmtpServer, add, edit, importing, make_certificate, record_delays
 from tests.waiting import HANG_S
 
 pytestmark = pytest.mark.slow
@@ -68,12 +68,13 @@ both_choices = pytest.mark.parametrize("page", ["as printed", "without if_unknow
 
 
 @both_choices
-def test_greylisting_delays_only_the_greylisted_addresses(server, h, send):
+def test_greylisting_delays_only_the_greylisted_addresses(server, h, send, monkeypatch):
+    delays_s = record_delays(monkeypatch)
     for address in CROWD:
         server.script[f"RCPT {address}"] = ["451 greylisted"] * 4
     send(*CROWD, BOB)
     assert (server.recipients[0], sorted(server.recipients[1:]), h.dead) == (BOB, CROWD, [])
-    assert elapsed_s(h) > 10 * 60
+    assert sum(delays_s) > 10 * 60
     assert server.mails[0].get_content().strip() == "Grüße"
 
 
@@ -134,11 +135,12 @@ def test_with_a_real_worker_an_unconfirmed_mail_delays_no_other(server, page, tm
         assert (sorted(server.recipients), server.hanging) == (CROWD, 1)
 
 
-def test_a_mail_that_is_always_deferred_is_given_up_after_about_a_day(server, h, send):
+def test_a_mail_that_is_always_deferred_is_given_up_after_about_a_day(server, h, send, monkeypatch):
+    delays_s = record_delays(monkeypatch)
     server.script[f"RCPT {ANN}"] = ["452 mailbox full"] * 30
     send(ANN)
     assert (server.mails, [dead.attempts for dead in h.dead]) == ([], [30])
-    assert 23 < elapsed_s(h) / 3600 < 25
+    assert 23 < sum(delays_s) / 3600 < 25
 
 
 @pytest.mark.parametrize(("step", "reply"), [(f"RCPT {ANN}", "550 no such user"), (".", "554 spam"), ("MAIL", "552 too large")])
@@ -178,11 +180,12 @@ def test_mails_wait_for_a_server_that_is_down(stopped_server, h, send):
 
 
 @pytest.mark.parametrize("reply", ["drop", "421 closing", "500 what"])
-def test_an_error_at_quit_sends_nothing_again(server, h, send, reply):
+def test_an_error_at_quit_sends_nothing_again(server, h, send, reply, monkeypatch):
+    delays_s = record_delays(monkeypatch)
     server.script["QUIT"] = [reply]
     send(ANN)
     assert (server.recipients, h.dead) == ([ANN], [])
-    assert elapsed_s(h) == 0
+    assert delays_s == []
 
 
 def test_a_connection_lost_after_data_gives_a_duplicate_with_the_same_message_id(server, h, send):

@@ -184,12 +184,12 @@ def test_orders_wait_for_an_unreachable_provider(stopped_provider, h, order):
     assert (stopped_provider.charged, stopped_provider.requests, h.dead) == (CROWD, ["POST"] * len(CROWD), [])
 
 
-def test_after_a_day_an_order_gets_five_attempts(provider, h, order):
+def test_after_a_day_an_order_gets_twelve_attempts(provider, h, order):
     provider.outage = 503
     order("visa")
     assert h.advance(timedelta(hours=22)).settle().dead == []
     h.advance(timedelta(hours=2)).settle()
-    assert [(dead.reason, dead.attempts) for dead in h.dead] == [("outcome_unknown", 5)]  # a 503 may follow a charge
+    assert [(dead.reason, dead.attempts) for dead in h.dead] == [("outcome_unknown", 12)]  # a 503 may follow a charge
 
 
 @pytest.mark.parametrize(
@@ -197,10 +197,10 @@ def test_after_a_day_an_order_gets_five_attempts(provider, h, order):
     [
         (("if_unknown=find", "if_unknown=find"), 1, []),
         ((", if_unknown=find", ""), 1, ["outcome_unknown"]),
-        (("if_unknown=find", 'if_unknown="repeat"'), 2, []),
+        (("if_unknown=find", 'if_unknown="repeat"'), 1, ["outcome_unknown"]),
     ],
     indirect=["load"],
-    ids=["as printed", "without a lookup", "repeat, which the guide warns of"],
+    ids=["as printed", "without a lookup", "repeat"],
 )
 def test_an_outage_that_outlasts_the_idempotency_key(provider, load, h, order, charges, dead):
     def go_down(response):
@@ -254,7 +254,7 @@ def test_an_invalid_request_and_an_unexpected_status_are_dead_letters(provider, 
     provider.before = [(400, {})]
     assert order("visa", "slow-bank") == []
     assert [dead.reason for dead in h.dead] == ["provider_rejected", "outcome_unknown"]
-    assert provider.requests == ["POST"] * 2 + ["GET"] * 4
+    assert provider.requests == ["POST"] * 2 + ["GET"] * 11
 
 
 # The receiver of a saga's step

@@ -29,6 +29,7 @@ from tests.docs.recipe_servers import (
     elapsed_s,
     importing,
     make_certificate,
+    record_delays,
     server_context,
 )
 from tests.ports import reserved_port
@@ -188,13 +189,14 @@ def test_a_410_disables_the_endpoint(customers, h, send):
     assert (customers.counts, h.dead) == ({"ann": 1, "bob": 1}, [])
 
 
-def test_an_endpoint_that_fails_for_three_days_is_disabled(customers, h, send):
+def test_an_endpoint_that_fails_for_three_days_is_disabled(customers, h, send, monkeypatch):
+    delays_s = record_delays(monkeypatch)
     send("ann")
     h.connection().execute("update endpoints set succeeded_at = succeeded_at - 60")
     customers.script["ann"] = [500] * 20
     assert send("ann", "bob") == ["ann"]
     assert [(dead.attempts, dead.on_dead) for dead in h.dead] == [(20, "done")]
-    assert 3 < elapsed_s(h) / 86_400 < 3.5
+    assert 3 < sum(delays_s) / 86_400 < 3.5
     send("ann")
     assert customers.counts == {"ann": 21, "bob": 1}
 

@@ -24,6 +24,7 @@ FOUND = [
     "queues pause add_handler ten_days",
     "queues resend_the_latest",
     "queues pause add_topic stop_relay dismiss lift_limit",
+    "log retention_strikes move_handler move_handler",
 ]
 
 

@@ -38,6 +38,10 @@ class PartitionOffsetChange(NamedTuple):
     lag: Lag
     to: int
 
+    @property
+    def is_move(self) -> bool:
+        return self.lag.position != self.to
+
     def as_json(self) -> dict[str, object]:
         return self.lag.as_json() | {"to": self.to}
 
@@ -89,7 +93,7 @@ def moves(
     broker: Broker, consumer: StoredConsumer, topics: Sequence[str], to: StartAt | int, partition: int | None
 ) -> list[PartitionOffsetChange]:
     """Returns the old and the new position of each partition that is not yet at the target."""
-    return [move for move in targets(broker, consumer, topics, to, partition) if move.lag.position != move.to]
+    return [move for move in targets(broker, consumer, topics, to, partition) if move.is_move]
 
 
 def targets(
@@ -171,18 +175,20 @@ def reset(
     database: AdminDatabase,
     broker: Broker,
     consumer: StoredConsumer,
-    moves: Sequence[PartitionOffsetChange],
+    changes: Sequence[PartitionOffsetChange],
     actor: AuditActor,
     to: StartAt | int,
 ) -> None:
     """Sets a consumer's positions, and writes the audit row. Skipped events do not count as missing. Records that are read
-    again after their position was lost are marked as old copies. ``to`` is the target of the ``moves``.
+    again after their position was lost are marked as old copies. ``to`` is the target of the ``changes``. The audit row also
+    lists those that move nothing, since workers and ``health`` learn from it that an operator has chosen the position.
 
     Raises OperatorCommandRefused while a handler runs, even if its worker has left the group. A run that this check misses,
     such as that of a frozen worker, is prevented from committing afterwards, since it would commit out of order.
     """
     refuse_running_handlers(database, consumer)
     admin = database.store.admin
+    moves = [change for change in changes if change.is_move]
     notes = list[Note]()
     for topic in sorted({move.lag.topic for move in moves}):
         topic_moves = [move for move in moves if move.lag.topic == topic]
@@ -199,7 +205,7 @@ def reset(
         database.transact(partial(void_markers, database.store, consumer))
     for note in notes:
         database.transact(note)
-    detail = {"moves": [move.as_json() for move in moves[:100]]}
+    detail = {"moves": [change.as_json() for change in sorted(changes, key=lambda one: not one.is_move)[:100]]}
     database.transact(lambda: audit(database.store.admin, actor, "consumers reset", consumer.name, detail))
 
 

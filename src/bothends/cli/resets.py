@@ -83,7 +83,8 @@ def _move(
         row = database.ask(consumer_row(database.store.admin, name))
         declared = app_console.declared(name)
         topics = [topic] if topic else list(declared.topics if declared is not None else row.topics)
-        moves = resets.moves(broker, row, topics, start, partition)
+        targets = resets.targets(broker, row, topics, start, partition)
+        moves = [target for target in targets if target.is_move]
         effect = resets.effect(database, broker, row, declared, moves)
         summary = _reset_effect(moves, effect)
         parked, _ = database.ask(extent(database.store.admin, row.id))
@@ -95,10 +96,9 @@ def _move(
                 f"{unfinished} has not finished. A reset without --again abandons that replay, so only some events may be "
                 f"handled again. The consumer stays paused until you run `bothends consumers resume {name}`"
             )
-        if (moves or unfinished) and not dry_run:
+        if not dry_run:
             ask(f"{name}: {summary}. Set the position?", yes)
-            if moves:
-                resets.reset(database, broker, row, moves, by, start)
+            resets.reset(database, broker, row, targets, by, start)
             if unfinished:
                 database.transact(lambda: replays.abandon(database.store.admin, row, by))
     if json:
