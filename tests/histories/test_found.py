@@ -25,6 +25,7 @@ FOUND = [
     "queues resend_the_latest",
     "queues pause add_topic stop_relay dismiss lift_limit",
     "log retention_strikes move_handler move_handler",
+    "queues pause lose_events switch_outbox_keep",
 ]
 
 

@@ -8,6 +8,7 @@ from bothends.base.system.runtime_dir import directory
 from bothends.brokers.log.broker import LogBroker
 from bothends.brokers.queue.broker import QueueBroker
 from bothends.demo.lossy_relay import DemoLossyPublisher
+from bothends.features.lost_events import verifier
 from bothends.runtime import assembly
 from tests.histories import application, commands
 
@@ -30,6 +31,8 @@ def connect(*, ledger, note, crashed):
     os.environ.update(_SETTINGS)
     os.chdir("/")  # where no file has settings
     assembly.directory = lambda _: directory(None)  # workers need a real one
+    # Any pause takes a whole tick. With two in each round, the rounds would be too far apart to count quiet time on queues.
+    verifier._REST_EACH_S = 0.0
     random.seed(0)
     commands.speed_up()
     for kind in (LogBroker, QueueBroker):
