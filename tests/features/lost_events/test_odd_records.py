@@ -179,6 +179,7 @@ def record(ends, id, *more):
 @on_both_stores
 def test_a_dead_letter_with_the_longest_id_is_found_and_redriven_although_a_later_id_has_nul(ends):
     longest = odd.noise(Random(1), 1_024)
+    ends.consume(retry=Retry(then="pass"))
     ends.start("stock")
     send(ends, record(ends, longest), record(ends, "a\0"), record(ends, "z"))
     until(lambda: ends.effects() and not ends.json("status")["consumers"][0]["lag"])
