@@ -85,11 +85,12 @@ def print_groups(groups: Sequence[Mapping[str, Any]], options: str = "") -> None
         paint("    first {}, last {}", _format_time(row["oldest"]), _format_time(row["newest"]))
         if hold := row["hold"]:
             paint("    on hold until {}, by {}: {}", _format_time(hold["until"]), hold["by"], hold["note"])
-        show = f"bothends dead show {row['example']}{options}"
+        show = "    [cyan]bothends dead show {}{}[/]"
         if row["old_copy"]:  # a redrive by filter would leave out every one of them
-            paint("    [cyan]{}[/]", show)
+            paint(show, row["example"], options)
         else:
-            paint("    [cyan]{}[/]  [cyan]bothends dead redrive --fingerprint {}{}[/]", show, row["fingerprint"], options)
+            redrive = "  [cyan]bothends dead redrive --fingerprint {}{}[/]"
+            paint(show + redrive, row["example"], options, row["fingerprint"], options)
 
 
 def _format_time(at: str) -> str:
