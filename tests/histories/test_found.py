@@ -26,6 +26,7 @@ FOUND = [
     "queues pause add_topic stop_relay dismiss lift_limit",
     "log retention_strikes move_handler move_handler",
     "queues pause lose_events switch_outbox_keep",
+    "log saga_times_out skip",
 ]
 
 

@@ -85,3 +85,4 @@ def _redrive(world):
             is_missing = letter["topic"] == STARTS and world.ledger.trips[letter["key"]] in _uneven(world)
             verb = "redrive" if letter["reason"] != "maybe_handled" or is_missing else "discard"
             world.change("dead", verb, str(letter["id"]), "--consumer", consumer)
+            world.settle()  # until a redriven car is booked, its trip looks as if the car had been withdrawn
