@@ -155,12 +155,16 @@ def service_of(outside: Outside, *, effects: bool, if_unknown: Any, **options: A
         def find(key: str) -> str | NotDone:
             return outside.find(noted.number, key)
 
-        receipt = ctx.once(
-            "charge",
-            lambda key: outside.charge(noted.number, key),
-            result=str,
-            if_unknown=find if if_unknown == "find" else if_unknown,
-        )
+        try:
+            receipt = ctx.once(
+                "charge",
+                lambda key: outside.charge(noted.number, key),
+                result=str,
+                if_unknown=find if if_unknown == "find" else if_unknown,
+            )
+        except Transient as error:  # the message's own earlier run may still hang in the call
+            outside.model.sent[noted.number].failed += "is still making the call" in str(error)
+            raise
         write(ctx, ctx.begin(), noted, receipt)
 
     return service

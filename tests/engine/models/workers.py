@@ -7,6 +7,7 @@ import json
 import math
 from dataclasses import replace
 from typing import Any
+from unittest.mock import patch
 
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, precondition, rule
@@ -47,6 +48,8 @@ class Workers(Several):
     )
     def begin(self, seed: int, then: Any, batch: int, slots: int, workers: int, if_unknown: str, events: Any) -> None:
         self.open(seed, (TOPIC,), PARTITIONS)
+        # A call that never returns keeps its key for this long, and the model waits for only about two minutes.
+        self._stack.enter_context(patch("bothends.engine.worker.abandoned_threads.CALL_GRACE_S", 3 * TIMEOUT_S))
         self.outside = Outside(self)
         self.retry = Retry(ATTEMPTS, first_s=0.5, then=then, crashes=None)
         self.effects, self.if_unknown = bool(if_unknown), if_unknown
