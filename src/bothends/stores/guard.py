@@ -244,6 +244,14 @@ class Guard:
 
     # Keeping a transaction's earlier runs
 
+    def watch_for_bypass(self) -> None:
+        """Begins to watch for statements that a handler sends around this guard, and so before its savepoint. The watch ends
+        with the first statement that passes the guard."""
+
+    def end_watch(self) -> bool:
+        """Returns whether a statement may have bypassed this guard during the latest watch."""
+        return False
+
     def request_savepoint(self) -> None:
         """Makes a savepoint precede the next statement, whoever sends it. Called before a handler that follows others in its
         transaction."""

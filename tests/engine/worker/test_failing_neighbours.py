@@ -370,3 +370,21 @@ def test_a_message_that_misses_an_uncommitted_write_on_another_connection_is_not
     desk.retry_keys()
     assert runs == ["a1", "a1", "a2", "a3", "a3", "a4"]
     assert desk.attempts() == [("a1", 2), ("a2", 1), ("a3", 1), ("a4", 1)]
+
+
+@only_postgresql
+@pytest.mark.parametrize("pipeline", [False, True])
+@pytest.mark.parametrize("goes_on", [False, True])
+def test_a_write_directly_through_libpq_is_undone(desk, goes_on, pipeline):
+    def handler(event, ctx):
+        if ctx.message.id != "c1":
+            return desk.note(ctx)
+        ctx.connection.pgconn.exec_(insert(desk, "never").encode())
+        if goes_on:
+            desk.note(ctx)
+        raise ValueError
+
+    desk.consumer.handle(Placed, pipeline=pipeline)(handler)
+    outcomes = desk.deliver(*records(desk)[:4])
+    assert [outcome == "processed" for outcome in outcomes] == [True, True, False, True]
+    assert desk.effects() == ["a1", "b1", "d1"]

@@ -14,7 +14,7 @@ from __future__ import annotations
 import re
 from asyncio import CancelledError
 from collections.abc import Generator, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
@@ -154,6 +154,9 @@ class _PsycopgConnectionGuard(Guard):
     carrier: object = None
     """The latest psycopg generator that sends ``ahead`` itself. Before any other, they get a round trip of their own."""
     _savepoint_name = ""
+    _watched_error: bytes | None = None
+    """libpq's error message as ``watch_for_bypass`` left it, until the next statement passes this guard."""
+    _is_bypassed = False
     _current_adapters: _TrackingAdaptersMap | None = None
     _saved_adapters: _TrackingAdaptersMap
     _write_pipeline: HandlerWritePipeline | None = None
@@ -211,6 +214,20 @@ class _PsycopgConnectionGuard(Guard):
         # A handler registered an adapter. Restore the saved ones, or the next handler's values would be converted by it too.
         if self._current_adapters is not None and self._current_adapters.changed:
             self._current_adapters = _TrackingAdaptersMap(self._saved_adapters)
+
+    def watch_for_bypass(self) -> None:
+        # libpq counts no statements, but each one clears its error message. So leave a message there, with a call that libpq
+        # refuses without contacting the server.
+        if not self.pgconn.error_message:
+            with suppress(psycopg.OperationalError):
+                self.pgconn.pipeline_sync()
+        self._watched_error = self.pgconn.error_message
+
+    def end_watch(self) -> bool:
+        if self._watched_error is not None:
+            self._is_bypassed = self.pgconn.error_message != self._watched_error
+            self._watched_error = None
+        return self._is_bypassed
 
     def request_savepoint(self) -> None:
         # Each savepoint has its own name, so a rollback fails unless the server has made this very one. They are not released,
@@ -374,6 +391,7 @@ class GuardedPsycopgConnection(_PsycopgConnectionGuard, psycopg.Connection[Any])
 
     def wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         self.admit()
+        self.end_watch()
         # Send queued writes before this statement, so that the database sees all statements in the handler's order.
         if (self.pipelining or self._write_pipeline) and self._must_send_pipeline(gen):
             self._send_pipelined_writes()
@@ -433,6 +451,7 @@ class GuardedAsyncPsycopgConnection(_PsycopgConnectionGuard, psycopg.AsyncConnec
 
     async def wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         self.admit()
+        self.end_watch()
         if (self.pipelining or self._write_pipeline) and self._must_send_pipeline(gen):
             await self._send_pipelined_writes()
         if self.phase is not ConnectionGuardPhase.FREE and self._must_write_events_first(gen):

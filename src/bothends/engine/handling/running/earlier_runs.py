@@ -27,6 +27,7 @@ class EarlierRuns:
         self._statement_count = guard.statement_count
         # The earlier runs' events may be written inside the savepoint, and are then rolled back with it.
         self._emitted = guard.emitted.copy()
+        guard.watch_for_bypass()
         if not pipelined:
             guard.request_savepoint()
 
@@ -46,6 +47,8 @@ class EarlierRuns:
     def _undo(self) -> Calls[bool]:
         attached = self._attached
         guard = attached.guard
+        if guard.end_watch():
+            return False
         if guard.statement_count != self._statement_count:
             if self._pipelined or (rollback := guard.build_rollback_to_savepoint()) is None:
                 return False
