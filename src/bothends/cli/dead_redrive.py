@@ -90,22 +90,35 @@ def redrive_letters(
             }
         )
     else:
-        ends = [f"{job[name]} {name.replace('_', ' ')}" for name in (*_ENDS, "skipped", "refused") if job[name]]
-        say(f"{_describe(planned)}; {', '.join(ends) or 'none redriven'}")
-        _say_left_out(planned, app)
-        if job["state"] == "running" and job["left"]:
-            say(copyable(f"the workers continue the redrive as job {job['id']}; `bothends dead jobs` shows its progress", app))
+        _say_outcome(planned, job, app)
         if len(planned.letters) < len(set(wanted.ids)):
             say("dead letters that were already redriven, or do not match the filter, were not included")
         for text in refusals:
             complain(text)
         if wait_s is not None and job["failed_again"]:
-            for letter in database.ask(
-                letters(admin, DeadLetterFilter(ids=planned.taken), limit=min(_SHOWN, job["failed_again"]))
-            ):
-                say(f"dead letter {letter.id}: {letter.error}")
-            say(copyable("`bothends dead show ID` shows the details", app))
-            say("workers do not reload code: after you fix the handler, restart the workers and redrive again")
+            _say_failed_again(database, planned, job["failed_again"], app)
+    _exit_if_unfinished(job, wait_s, app)
+    if refusals or (wait_s is not None and job["failed_again"]):
+        raise typer.Exit(1)
+
+
+def _say_outcome(planned: RedrivePlan, job: Mapping[str, Any], app: str | None) -> None:
+    ends = [f"{job[name]} {name.replace('_', ' ')}" for name in (*_ENDS, "skipped", "refused") if job[name]]
+    say(f"{_describe(planned)}; {', '.join(ends) or 'none redriven'}")
+    _say_left_out(planned, app)
+    if job["state"] == "running" and job["left"]:
+        say(copyable(f"the workers continue the redrive as job {job['id']}; `bothends dead jobs` shows its progress", app))
+
+
+def _say_failed_again(database: AdminDatabase, planned: RedrivePlan, count: int, app: str | None) -> None:
+    for letter in database.ask(letters(database.store.admin, DeadLetterFilter(ids=planned.taken), limit=min(_SHOWN, count))):
+        say(f"dead letter {letter.id}: {letter.error}")
+    say(copyable("`bothends dead show ID` shows the details", app))
+    say("workers do not reload code: after you fix the handler, restart the workers and redrive again")
+
+
+def _exit_if_unfinished(job: Mapping[str, Any], wait_s: float | None, app: str | None) -> None:
+    """Explains why and exits with status 1 if the job was stopped or cancelled, or has outlasted the wait."""
     if job["state"] == "stopped":
         complain(
             "the redrive stopped because too many messages failed again",
@@ -118,7 +131,7 @@ def redrive_letters(
             f"not all messages were handled within {wait_s:.0f} s",
             copyable("check with `bothends status` that a worker is running", app),
         )
-    elif not refusals and not (wait_s is not None and job["failed_again"]):
+    else:
         return
     raise typer.Exit(1)
 
