@@ -196,7 +196,8 @@ class Workers(Several):
         for _ in range(60):
             for process in self.moving:
                 process.step(2)
-                if self.outside.calling == process.name and not process.over:
+                # A process that freezes while another of its threads has SQLite's write lock stops all others.
+                if self.outside.calling == process.name and not process.over and (dies or not process.writes):
                     self.outside.calling = ""
                     self.disturbances += 1
                     process.kill() if dies else self.frozen.add(process.name)
