@@ -48,7 +48,7 @@ async def test_messages_with_any_characters_are_handled_once_or_dead(request: py
     store, service, paid, runs = open_store(url), Service("shop", database=url, broker=broker_url), [], []
     apply(store)
 
-    @service.consumer("pay", retry=Retry(attempts=2, first_s=0.01)).handle(Changed, effects=True)
+    @service.consumer("pay", retry=Retry(attempts=2, first_s=0.01, then="pass")).handle(Changed, effects=True)
     def pay(changed, ctx):
         runs.append(id := ctx.message.id)
         assert ctx.once("pay €", lambda key: paid.append(id) or "5 €", result=str) == "5 €"
