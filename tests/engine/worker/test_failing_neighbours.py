@@ -388,3 +388,17 @@ def test_a_write_directly_through_libpq_is_undone(desk, goes_on, pipeline):
     outcomes = desk.deliver(*records(desk)[:4])
     assert [outcome == "processed" for outcome in outcomes] == [True, True, False, True]
     assert desk.effects() == ["a1", "b1", "d1"]
+
+
+@only_postgresql
+def test_a_write_through_libpq_after_a_statement_that_was_never_sent_is_undone(desk):
+    def handler(event, ctx):
+        if ctx.message.id != "c1":
+            return desk.note(ctx)
+        with suppress(psycopg.ProgrammingError):
+            ctx.connection.execute("select %s", [object()])
+        ctx.connection.pgconn.exec_(insert(desk, "never").encode())
+        raise ValueError
+
+    desk.declare(handler).deliver(*records(desk)[:4])
+    assert desk.effects() == ["a1", "b1", "d1"]

@@ -229,6 +229,11 @@ class _PsycopgConnectionGuard(Guard):
             self._watched_error = None
         return self._is_bypassed
 
+    def _resume_watch_if_unsent(self) -> None:
+        """Watches again after a statement that has failed in the client, since the savepoint is then still to be sent."""
+        if self.ahead and not self._is_bypassed:
+            self.watch_for_bypass()
+
     def request_savepoint(self) -> None:
         # Each savepoint has its own name, so a rollback fails unless the server has made this very one. They are not released,
         # which saves a statement for each call.
@@ -409,7 +414,10 @@ class GuardedPsycopgConnection(_PsycopgConnectionGuard, psycopg.Connection[Any])
             gen = self._record_behind_pooler(pooler, gen)
         elif self._setup_statements is not None and _is_repeatable_setting(gen):
             gen = noting(self._setup_statements, gen)
-        return self._wait_for_server(gen, *arguments, **options)
+        try:
+            return self._wait_for_server(gen, *arguments, **options)
+        finally:
+            self._resume_watch_if_unsent()
 
     def _wait_for_server(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         try:
@@ -467,7 +475,10 @@ class GuardedAsyncPsycopgConnection(_PsycopgConnectionGuard, psycopg.AsyncConnec
             gen = self._record_behind_pooler(pooler, gen)
         elif self._setup_statements is not None and _is_repeatable_setting(gen):
             gen = noting(self._setup_statements, gen)
-        return await self._wait_for_server(gen, *arguments, **options)
+        try:
+            return await self._wait_for_server(gen, *arguments, **options)
+        finally:
+            self._resume_watch_if_unsent()
 
     async def _wait_for_server(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         try:
