@@ -44,8 +44,9 @@ def _logging_stays() -> Iterator[None]:
 def process_logging(_logging_stays: None) -> Iterator[None]:
     """For tests that set up logging as a process of bothends does. Takes it back."""
     root, ours = logging.getLogger(), logging.getLogger("bothends")
-    before = root.handlers[:], root.level, ours.level
+    before = root.handlers[:], root.level, ours.level, logging.getLogRecordFactory()
     yield
+    logging.setLogRecordFactory(before[3])
     root.handlers[:] = before[0]
     root.setLevel(before[1])
     ours.setLevel(before[2])

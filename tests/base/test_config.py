@@ -284,6 +284,19 @@ def test_a_broker_url_is_normalised_or_refused_without_showing_its_secret() -> N
         ("postgresql://u:p?w#x@h/d", "postgresql://u:***@h/d"),
         ("postgresql://u:p/w@h/d", "postgresql://u:***@h/d"),
         ("postgresql:///d?password=x#y", "postgresql:///d?password=***"),
+        ("kafka://h:1?ssl.key.pem=x&linger.ms=5", "kafka://h:1?ssl.key.pem=***&linger.ms=5"),
+        ("amqps://h?ssl_options={'password':'x'}", "amqps://h?ssl_options=***"),
+        ("postgresql://h/d?options=-c%20app.key%3Dx&scram_client_key=x", "postgresql://h/d?options=***&scram_client_key=***"),
+        ("postgresql://h/d?sslmode=require;password=x", "postgresql://h/d?sslmode=***"),
+        ("kafka://h?ssl.key.location=BEGIN%0Ax", "kafka://h?ssl.key.location=***"),
+        ("mqtt://token@h", "mqtt://***@h"),
+        ("redis://:x@h/0", "redis://:***@h/0"),
+        ("sqlite:///a@b/c=d.db", "sqlite:///a@b/c=d.db"),
+        ("redis://h?password=a&b", "***"),
+        ("amqp://user:password", "***"),
+        ("postgresql://u:p@ss/w@h/d", "***"),
+        ("postgresql://h?password=a@b", "***"),
+        ("secret", "***"),
         ("kafka://a:1?sasl.username=me@here", "kafka://a:1?sasl.username=me%40here"),
     ],
 )
@@ -297,6 +310,7 @@ def test_what_is_shown_has_no_secret_and_names_the_source() -> None:
     assert rows["database_url"] == ("postgresql://u:***@h/d", "BOTHENDS_DATABASE_URL")
     assert rows["partitions"] == (8, "default")
     assert set(rows) == set(DECLARED)
+    assert "secret" not in repr(found)
 
 
 def test_toml_of_the_working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,7 +14,7 @@ import pytest
 from bothends.brokers.contract import DatabaseId
 from bothends.brokers.log.log import check_claim
 from bothends.errors import ConfigError
-from bothends.telemetry import logs
+from bothends.telemetry import library_logs, logs
 
 pytestmark = pytest.mark.usefixtures("process_logging")
 
@@ -202,3 +202,59 @@ def test_basic_config_takes_effect_while_the_application_is_imported() -> None:
     logs.get().warning("after")
     assert own.getvalue() == "after\n"
     assert [json.loads(line)["event"] for line in stream.getvalue().splitlines()] == ["before", "after"]
+
+
+def log_as(path: str, name: str, level: int = logging.INFO) -> None:
+    """Logs the text ``name`` on the logger ``name``, from a module at ``path``."""
+    exec(compile("logging.getLogger(name).log(level, name)", path, "exec"), {"logging": logging, "name": name, "level": level})
+
+
+LIBRARY = "/venv/lib/python3.15/site-packages/httpx/_client.py"
+
+
+def test_the_application_logs_at_info_and_its_libraries_do_not(monkeypatch) -> None:
+    monkeypatch.setattr(library_logs, "_own_packages", {"bothends"})
+    logging.getLogger().setLevel(logging.WARNING)
+    stream, named = lines("json"), logging.handlers.BufferingHandler(10)
+    monkeypatch.setattr(logging.getLogger("httpx"), "handlers", [named])
+    library_logs.add_own_modules(["installed.app"])
+
+    for name in ("httpx", "odd-name", "root", "installed.through_a_wrapper"):
+        log_as(LIBRARY, name)
+    log_as("/usr/lib/python3.15/asyncio/base_events.py", "asyncio")
+    log_as(LIBRARY, "httpx.warns", logging.WARNING)
+    log_as("/srv/shop/mail.py", "email")
+    log_as("/srv/shop/mail.py", "root")
+    log_as("/venv/lib/python3.15/site-packages/installed/app.py", "audit")
+
+    logged = [json.loads(line)["event"] for line in stream.getvalue().splitlines()]
+    assert logged == ["installed.through_a_wrapper", "httpx.warns", "email", "root", "audit"]
+    assert [record.name for record in named.buffer] == ["httpx.warns"]
+
+
+@pytest.mark.parametrize("when", ["before", "import", "later", "its logger"])
+def test_a_library_logs_at_info_if_the_application_asks_for_it(when, monkeypatch) -> None:
+    root = logging.getLogger()
+    root.setLevel(logging.INFO if when == "before" else logging.WARNING)
+    stream = lines("json")
+    with logs.importing():
+        if when == "import":
+            root.setLevel(logging.INFO)
+    if when == "later":
+        root.setLevel(logging.INFO)
+    if when == "its logger":
+        monkeypatch.setattr(logging.getLogger("asked"), "level", logging.INFO)
+
+    log_as(LIBRARY, "asked")
+
+    assert json.loads(stream.getvalue())["event"] == "asked"
+
+
+def test_errors_are_masked_also_for_the_applications_own_formatter(caplog: pytest.LogCaptureFixture) -> None:
+    error = OSError("/geocode?api_key=hunter2")
+    logs.get("a").error("broke", exc_info=error, error=error, why=str(error))
+    assert caplog.text.count("api_key=***") == 3
+
+    stream = lines("json")
+    logging.getLogger("shop").error("failed", exc_info=error)
+    assert stream.getvalue().count("api_key=***") == 2

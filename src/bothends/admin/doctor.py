@@ -42,7 +42,7 @@ def examine(console: AdminSession, service: str | None, outage_s: float) -> Exam
     brokers: dict[str, Broker] = {}
     for chosen in app.chosen(service):
         settings = app.settings[chosen.name]
-        with risks_at(examined, f"database {mask(settings.database_url or f'of {chosen.name}')}") as risks:
+        with risks_at(examined, f"database {mask(settings.database_url or '') or f'of {chosen.name}'}") as risks:
             risks += _database_risks(database := console.database(chosen, any_shape=True))
             if all(risk.rule != "schema-version" for risk in risks):
                 together = [
@@ -52,7 +52,7 @@ def examine(console: AdminSession, service: str | None, outage_s: float) -> Exam
                 ]
                 risks += connection_risks(database, together, settings.connections)
         if settings.broker_url or needs_broker(chosen):
-            with risks_at(examined, f"broker {mask(settings.broker_url or f'of {chosen.name}')}") as risks:
+            with risks_at(examined, f"broker {mask(settings.broker_url or '') or f'of {chosen.name}'}") as risks:
                 broker = console.answering_broker(chosen)
                 risks += broker.risks()
                 brokers[chosen.name] = broker

@@ -26,6 +26,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 import msgspec
 
+from bothends.base.config.urls import mask
 from bothends.base.system import sqlite_wal as wal
 from bothends.base.system.processes import boot_clock
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
@@ -423,10 +424,10 @@ class EmbeddedBroker(LogBroker):
         settings = dict(parse_qsl(parts.query)) | options
         self._path = unquote(parts.path.removeprefix("/"))
         if parts.netloc or not self._path or self._path.endswith("/"):
-            raise ConfigError(f"the URL must be embedded:///path or embedded:////absolute/path, not {url!r}")
+            raise ConfigError(f"the URL must be embedded:///path or embedded:////absolute/path, not {mask(url)!r}")
         self._keep_s = keep_s_of(settings, url)
         if settings:
-            raise ConfigError(f"{url!r}: the only option is retention_days, not {', '.join(map(str, settings))}")
+            raise ConfigError(f"{mask(url)!r}: the only option is retention_days, not {', '.join(map(str, settings))}")
         self._watcher = EndOffsetWatcher(self.open_records)
 
     def open_records(self) -> SqliteRecordLog:

@@ -14,6 +14,7 @@ from collections.abc import Container, Sequence
 from typing import Any
 from urllib.parse import urlsplit
 
+from bothends.base.config.urls import mask
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition, StartAt
 from bothends.brokers.log.broker import LogBroker
 from bothends.brokers.log.log import (
@@ -286,7 +287,7 @@ class MemoryBroker(LogBroker):
         super().__init__(url)
         parts = urlsplit(url)
         if options or parts.query:
-            raise ConfigError(f"memory://name takes no options: {url!r}")
+            raise ConfigError(f"memory://name takes no options: {mask(url)!r}")
         self._name = parts.netloc + parts.path
 
     def open_records(self) -> MemoryLog:

@@ -15,6 +15,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, TextIO
 
 from bothends.core.command_texts import SuggestedCliCommand, rewritten
+from bothends.core.credentials import mask_credentials
 from bothends.core.display import escape_for_terminal
 from bothends.errors import ConfigError, hint
 
@@ -81,7 +82,7 @@ def width() -> int:
 
 def complain(what: str, fix: str | None = None) -> None:
     """Prints an error on stderr, and below it the fix."""
-    paint("[bold red]error:[/] {}", hint(what), error=True)
+    paint("[bold red]error:[/] {}", mask_credentials(hint(what)), error=True)
     if fix:
         paint("  [bold]do:[/] {}", hint(fix), error=True)
 

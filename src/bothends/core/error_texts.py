@@ -2,7 +2,7 @@
 
 An error's text may have any length, and work on it keeps all other threads of the process waiting. So a text is cut before
 anything but ``hide`` gets it. ``hide`` must come first, since half a secret cannot be recognised; it does not search a text
-that is longer than ``SEARCHED_MAX``, but hides it whole.
+that is longer than ``SEARCHED_MAX``, but hides it whole. Credentials are always masked, after ``hide``.
 """
 
 import os
@@ -14,6 +14,7 @@ from textwrap import indent
 from types import FrameType
 from typing import NamedTuple
 
+from bothends.core.credentials import mask_credentials
 from bothends.core.error_paths import stored_path
 from bothends.core.redaction import SEARCHED_MAX
 from bothends.errors import BothendsError, Unavailable
@@ -93,7 +94,9 @@ def traceback_of(error: BaseException, hide: Callable[[str], str] = str) -> str:
     try:
         links = [(link, _last_lines(link.error, hide)) for link in _links(error, set())]
         for frames in _FRAMES_MAX:
-            parts = (indent(link.heading + hide(_stack(link.error, frames)) + last, link.margin) for link, last in links)
+            parts = (
+                indent(link.heading + _shown(_stack(link.error, frames), hide) + last, link.margin) for link, last in links
+            )
             whole = plain("".join(parts))
             if len(whole) <= TRACEBACK_MAX:
                 return whole
@@ -119,8 +122,12 @@ def is_small(error: BaseException) -> bool:
     )
 
 
+def _shown(text: str, hide: Callable[[str], str]) -> str:
+    return mask_credentials(hide(text))
+
+
 def _one_line(error: BaseException, hide: Callable[[str], str]) -> str:
-    return " ".join(plain(_named(type(error).__name__, hide(text_of(error)))).split())
+    return " ".join(plain(_named(type(error).__name__, _shown(text_of(error), hide))).split())
 
 
 def _cut(text: str, most: int) -> str:
@@ -153,7 +160,7 @@ def _notes(error: BaseException) -> list[object]:
 def _last_lines(error: BaseException, hide: Callable[[str], str]) -> str:
     error_class = type(error)
     name = error_class.__qualname__ if error_class.__module__ in ("builtins", "__main__") else stored_path(error_class)
-    text, *notes = (hide(text_of(part)) for part in (error, *_notes(error)))
+    text, *notes = (_shown(text_of(part), hide) for part in (error, *_notes(error)))
     return _cut("\n".join([_named(name, text), *notes]), TRACEBACK_MAX) + "\n"
 
 

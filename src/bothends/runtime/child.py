@@ -38,7 +38,7 @@ from bothends.runtime.supervisor import BEAT_S
 from bothends.runtime.threads import ComponentThreadGroup
 from bothends.service.application import LoadedApplication, load
 from bothends.stores import open_store
-from bothends.telemetry import logs, sentry
+from bothends.telemetry import library_logs, logs, sentry
 
 EXIT_BROKEN, EXIT_WRONG_USE = 1, 2
 GC_DEFAULT = gc.get_threshold()
@@ -116,12 +116,20 @@ def _run_event_loop(assignment: Mapping[str, Any], link: SupervisorConnection, s
         return running.result() or (EXIT_BROKEN if was_interrupted else 0)
 
 
+def _load(assignment: Mapping[str, Any]) -> LoadedApplication:
+    """Imports the application, and tells the log which packages are the application's own."""
+    library_logs.add_own_modules([assignment["app"].partition(":")[0], os.environ.get("DJANGO_SETTINGS_MODULE", "")])
+    with logs.importing():
+        app = load(assignment["app"], assignment["flags"])
+    library_logs.add_own_modules(app.modules())
+    return app
+
+
 def _prepare(assignment: Mapping[str, Any]) -> bytes:
     """Imports the application and all modules that the assignment will need. Returns the answer to the parent's ``check``."""
     logs.setup(assignment["log_format"], assignment["log_level"], role="spare", pid=os.getpid())
     try:
-        with logs.importing():
-            app = load(assignment["app"], assignment["flags"])
+        app = _load(assignment)
         prepare(app)
         if assignment["role"] != "relay":
             app.preload()
@@ -192,8 +200,7 @@ async def _run(assignment: Mapping[str, Any], link: SupervisorConnection, state:
     signal.signal(signal.SIGTERM, lambda *_: state.stop())
     os.register_at_fork(after_in_child=_restore_sigterm)
     route_default_executor(asyncio.get_running_loop())
-    with logs.importing():
-        app = load(assignment["app"], assignment["flags"])
+    app = _load(assignment)
     _need_real_threads()
     settle_memory()
     meter, probes = (MetricsRecorder(), HealthProbes(assignment["stuck_s"])) if assignment.get("metrics") else (None, None)

@@ -12,6 +12,7 @@ import json
 import logging
 import os
 import sys
+import traceback
 import warnings
 from base64 import b64encode
 from collections.abc import Callable, Iterator, Mapping
@@ -20,9 +21,11 @@ from datetime import UTC, datetime
 from functools import partialmethod
 from typing import Any, TextIO
 
+from bothends.core.credentials import mask_credentials
 from bothends.core.display import escape_for_terminal
 from bothends.core.error_texts import describe_error, is_small, text_of, traceback_of
 from bothends.errors import hint
+from bothends.telemetry.library_logs import set_root_level
 
 __all__ = [
     "StructuredLogger",
@@ -41,6 +44,8 @@ VALUE_MAX = 2_000
 TRACE_MAX = 8_000
 FIELDS_MAX = 40
 _NEVER = {"body", "payload", "value", "headers", "data"}
+_QUOTING = {"error", "reason", "why", "warning"}
+"""The fields that may quote the text of an error."""
 _STANDARD = set(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 _NUMBERS = (bool, int, float)
 _JSON = json.JSONEncoder(separators=(",", ":"))
@@ -60,6 +65,7 @@ class StructuredLogger:
 
     def __init__(self, name: str) -> None:
         self.logger = logging.getLogger(name)
+        self.logger.addFilter(_mask_traceback)
 
     def _write(self, level: int, event: str, /, *, exc_info: Any = None, **fields: object) -> None:
         self.logger.disabled = False  # `dictConfig` and `fileConfig` disable each logger that they do not name
@@ -67,6 +73,9 @@ class StructuredLogger:
             return
         hide = getattr(_about.get(), "hide", None) or str
         values = {name: _plain(value, hide) for name, value in fields.items() if value is not None}
+        for name in values.keys() & _QUOTING:
+            if isinstance(text := values[name], str):
+                values[name] = mask_credentials(hide(text))
         if isinstance(do := values.get("do"), str):
             values["do"] = hint(do)
         # The template must be the same each time, since log collectors such as Sentry group lines by it.
@@ -82,6 +91,20 @@ class StructuredLogger:
     warning = partialmethod(_write, logging.WARNING)
     error = partialmethod(_write, logging.ERROR)
     critical = partialmethod(_write, logging.CRITICAL)
+
+
+def _mask_traceback(record: logging.LogRecord) -> bool:
+    """Replaces a record's exception with its masked traceback if it quotes a credential, since formatters print it as it is."""
+    error = record.exc_info[1] if record.exc_info else None
+    if error is not None and (not is_small(error) or mask_credentials(text := _format_exception(error)) != text):
+        hide = getattr(_about.get(), "hide", None) or str
+        record.exc_info, record.exc_text = None, traceback_of(error, hide)
+        vars(record).setdefault("error", describe_error(error, hide))
+    return True
+
+
+def _format_exception(error: BaseException) -> str:
+    return "".join(traceback.format_exception(error)).removesuffix("\n")
 
 
 def get(name: str = "") -> StructuredLogger:
@@ -159,11 +182,7 @@ def _redact(record: logging.LogRecord, hide: Callable[[str], str]) -> None:
     if record.exc_info and (raised := record.exc_info[1]) is not None:
         # Python's own formatter indents the texts in an exception group, so a secret of several lines would be missed.
         hidden = traceback_of(raised, hide)
-        if (
-            not is_small(raised)
-            or hidden != traceback_of(raised)
-            or hide(text := logging.Formatter().formatException(record.exc_info)) != text
-        ):
+        if not is_small(raised) or hidden != traceback_of(raised) or hide(text := _format_exception(raised)) != text:
             record.exc_info = None
             record.exc_text = hidden
 
@@ -174,8 +193,8 @@ def setup(format: str = "auto", level: str = "info", stream: TextIO | None = Non
     Called only in processes that bothends starts. Inside an application's own process, its logging stays as it is. The
     application's root handlers are kept, except those that write to stderr or stdout and would repeat each line there.
 
-    Loggers of the application and its libraries write from ``level`` on, but never below ``info``, since their debug lines
-    may contain passwords and bodies. To get those, the application sets the level of its own logger.
+    The application's loggers write from ``level`` on, and those of its libraries as they would without bothends. Neither writes
+    below ``info``, since debug lines may contain passwords and bodies, unless the application sets the level of that logger.
     """
     stream = sys.stderr if stream is None else stream
     as_json = format == "json" or (format == "auto" and not stream.isatty())
@@ -214,7 +233,7 @@ def _install(handler: logging.Handler, level: int) -> None:
             is_wrapped = isinstance(existing, _ForwardToAppLogHandler)
             handlers.append(existing if is_wrapped else _ForwardToAppLogHandler(existing, root.level))
     root.handlers[:] = handlers
-    root.setLevel(level)
+    set_root_level(level)
 
 
 def _writes_to_console(handler: logging.Handler) -> bool:
@@ -293,7 +312,7 @@ def _record_fields(record: logging.LogRecord, always: dict[str, object]) -> dict
             line[name if name not in line else f"{name}_"] = "(not logged)" if name in _NEVER else _plain(value)
     if record.exc_info and (error := record.exc_info[1]) is not None:
         line.setdefault("error", _plain(error))
-        trace = logging.Formatter().formatException(record.exc_info) if is_small(error) else traceback_of(error)
+        trace = mask_credentials(_format_exception(error)) if is_small(error) else traceback_of(error)
         line["traceback"] = trace[-TRACE_MAX:]
     elif record.exc_text:
         line["traceback"] = record.exc_text[-TRACE_MAX:]

@@ -15,6 +15,8 @@ from collections.abc import Callable
 from urllib.parse import unquote
 
 from bothends.base.config.urls import parts_of
+from bothends.core.credentials import mask_credentials
+from bothends.core.error_texts import text_of
 from bothends.core.thread_context import empty_context
 from bothends.errors import ConfigError
 
@@ -112,7 +114,7 @@ def imported(name: str) -> Callable[[], object]:
 
 
 def _raised(name: str, error: BaseException) -> NoPassword:
-    error_text = " ".join(str(error).split())[:_TEXT_MAX]
+    error_text = " ".join(mask_credentials(text_of(error)).split())[:_TEXT_MAX]
     return NoPassword(
         f"{PARAMETER}={name} raised {type(error).__name__} ({error_text}); check the function and the service that it queries"
     )

@@ -14,6 +14,7 @@ from typing import Any, Protocol, cast
 from bothends.base.config.settings import DECLARED, SettingDeclaration, Settings, Source
 from bothends.base.config.urls import mask, normal_broker, normal_database, normal_registry
 from bothends.base.text import decode_file
+from bothends.core.credentials import MASK
 from bothends.errors import ConfigError
 
 _FILE_MAX = 64 * 1024
@@ -139,7 +140,10 @@ def _from_environment(name: str) -> tuple[str, str] | None:
         with open(path, "rb") as file:
             content = file.read(_FILE_MAX + 1)
     except OSError as error:
-        raise ConfigError(f"{name}_FILE: cannot be read ({error}); name a UTF-8 file that this user may read") from error
+        # The error quotes the variable's value, which may be the secret itself instead of a file's name.
+        raise ConfigError(
+            f"{name}_FILE: cannot be read ({error.strerror}); name a UTF-8 file that this user may read"
+        ) from None
     if len(content) > _FILE_MAX:
         raise ConfigError(f"{name}_FILE: {path} is larger than 64 kB; it should hold one value")
     return decode_file(content, f"{name}_FILE: {path}").replace("\r\n", "\n").strip(), f"{name}_FILE"
@@ -286,6 +290,6 @@ def shown(settings: Settings) -> list[tuple[str, object, str]]:
     for setting in DECLARED.values():
         value = getattr(settings, setting.name)
         if setting.secret and value is not None:
-            value = mask(value) if setting.name in _NORMAL else "***"
+            value = mask(value) if setting.name in _NORMAL else MASK
         rows.append((setting.name, value, settings.origins.get(setting.name, "default")))
     return rows

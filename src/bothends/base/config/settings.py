@@ -105,8 +105,8 @@ class SettingDeclaration:
         return f"{noun}{unit} from {self.low:g} to {self.high:g}"
 
 
-def _setting(kind: type, default: Any, doc: str, **rest: Any) -> Any:
-    return field(default=default, metadata={"kind": kind, "doc": doc, **rest})
+def _setting(kind: type, default: Any, doc: str, *, secret: bool = False, **rest: Any) -> Any:
+    return field(default=default, repr=not secret, metadata={"kind": kind, "doc": doc, "secret": secret, **rest})
 
 
 def _seconds(default: float, doc: str, *, low: float, high: float) -> Any:
@@ -430,7 +430,7 @@ _INTRODUCTION = f"""\
 <!-- made by `python -m bothends.base.config.settings`; a test compares -->
 
 This page lists the settings that you can change without changing your code, and explains where to set them. To see the value
-of each setting and where the value came from, run `bothends config`. The command masks secrets.
+of each setting and where the value came from, run `bothends config`. The command [masks secrets](secrets.md).
 
 ## Where to set a value
 

@@ -6,12 +6,18 @@ Each scheme names its adapter, and what must be known before the adapter is impo
 import os
 import re
 from typing import NamedTuple
-from urllib.parse import parse_qsl, unquote, urlencode
+from urllib.parse import parse_qsl, unquote, urlencode, urlsplit
 
+from bothends.base.config.harmless_options import is_harmless
+from bothends.core.credentials import MASK
 from bothends.errors import ConfigError
 
 _SCHEME = re.compile(r"([a-z][a-z0-9]*)(?:\+[a-z0-9_]+)?://", re.IGNORECASE)
-_SECRET = re.compile(r"pass|secret|token|credential|api_?key|sasl\.jaas|private", re.IGNORECASE)
+_ADDRESS = re.compile(r" *(?:[\w.%-]*|\[[\w:.%]+\])(?::\d*)? *")
+_OPTION = re.compile(r"[\w.-]+=.*|", re.DOTALL)
+_WORD = re.compile(r"\w+")
+_FILES = ("sqlite", "embedded")
+_READ_BY_URLSPLIT = ("kafka", "amqp", "amqps", "redis", "rediss")
 _RENAMED = {"ssl": "sslmode", "timeout": "connect_timeout", "database": "dbname"}
 _OF_THE_CLIENT = frozenset(
     {
@@ -128,9 +134,44 @@ def _split(url: str, known: tuple[str, ...], what: str, example: str) -> tuple[s
     scheme = _ALIASES.get(scheme, scheme)
     if match is None or scheme not in known:
         names = " or ".join(f"{name}://" for name in known)
-        raise ConfigError(f"{what} is {mask(url)!r}, which does not begin with {names}; write it like {example}")
+        begins = f"begins with {match[0]} instead of" if match else "does not begin with"
+        raise ConfigError(f"{what} {begins} {names}; write it like {example}")
     rest = url[match.end() :]
-    return scheme, _file(rest, what) if scheme in ("sqlite", "embedded") else rest.rstrip()
+    if scheme in _FILES:
+        return scheme, _file(rest, what)
+    if not _is_unambiguous(scheme, f"{scheme}://{rest.rstrip()}"):
+        raise ConfigError(
+            f"{what} cannot be parsed; write it like {scheme}://user:password@host:port/name?option=value, and "
+            "percent-encode the special characters of each part: @ as %40, / as %2F, ? as %3F, # as %23, & as %26, = as %3D"
+        )
+    return scheme, rest.rstrip()
+
+
+def _is_unambiguous(scheme: str, url: str) -> bool:
+    """Returns whether the client library splits ``url`` as ``mask`` does. Otherwise it would take a part of the password for an
+    address, and quote it in its errors."""
+    user = parts_of(url)[0]
+    if not _can_be_parsed(url):
+        return False
+    if scheme in _READ_BY_URLSPLIT:
+        try:
+            return urlsplit(f"//{user}@host").netloc == f"{user}@host"
+        except ValueError:
+            return False
+    return scheme != "postgresql" or not ("@" in user or "/" in user)
+
+
+def _can_be_parsed(url: str) -> bool:
+    """Returns whether each part of ``url`` has the form of that part, so that none of them holds a misplaced secret."""
+    if (match := _SCHEME.match(url)) is None:
+        return False
+    user, hosts, path, query = parts_of(url)
+    return (
+        not ("?" in (name := user.partition(":")[0]) and "=" in name)
+        and all(_ADDRESS.fullmatch(address) for address in hosts.split(","))
+        and (match[1].lower() in _FILES or not ("@" in path or "=" in path))
+        and all(_OPTION.fullmatch(option) for option in query.split("&"))
+    )
 
 
 def _file(rest: str, what: str) -> str:
@@ -168,8 +209,8 @@ def normal_broker(url: str) -> str:
 def normal_registry(url: str) -> str:
     """Returns ``url`` with its scheme in lower case. Raises ConfigError unless that is http or https."""
     scheme, rest = _split(url, ("http", "https"), "the registry URL", "http://localhost:8081")
-    if "@" in address_of(url) or "?" in url:  # the rest of a password would count as the address, which errors show
-        raise ConfigError("the registry URL is ambiguous; write @ as %40, / as %2F and ? as %3F in its password")
+    if "?" in url:
+        raise ConfigError("the registry URL takes no options; write ? as %3F in its password")
     return f"{scheme}://{rest}"
 
 
@@ -207,18 +248,28 @@ def address_of(url: str) -> str:
 
 
 def mask(url: str) -> str:
-    """Returns ``url`` for display and logs: ``***`` replaces passwords, and query parameters whose names suggest a secret."""
-    if "://" not in url:
-        return "***" if "@" in url or "=" in url else url
-    if url.count("[") != url.count("]"):
-        return "***"
+    """Returns ``url`` for pages, commands, logs and errors, with ``***`` in place of everything that is not known to be
+    harmless: the password, the values of most options, and all of a URL that cannot be parsed."""
+    if not _can_be_parsed(url):
+        return url and MASK
+    scheme = url.partition("://")[0].lower()
     user, hosts, path, query = parts_of(url)
-    name, colon, _password = user.partition(":")
-    shown = f"{name}{':***' if colon else ''}@" if user else ""
-    if query:
-        pairs = [(k, "***" if _SECRET.search(k) else v) for k, v in parse_qsl(query, keep_blank_values=True)]
-        query = "?" + urlencode(pairs, safe="*/:,")
-    return f"{url.partition('://')[0].lower()}://{shown}{hosts}{path}{query}"
+    name, _, password = user.partition(":")
+    if password:
+        user = f"{name}:{MASK}"
+    elif name and not scheme.startswith("postgres"):  # some servers take a token in place of the name
+        user = MASK
+    options = [(name, value if is_harmless(name, value) else MASK) for name, value in parse_qsl(query, keep_blank_values=True)]
+    return f"{scheme}://{user}{'@' if user else ''}{hosts}{path}{'?' if options else ''}{urlencode(options, safe='*/:,')}"
+
+
+def mask_quoted(text: str, url: str) -> str:
+    """Returns the text of a client library's error without the words that ``mask`` hides of ``url``. It works word by word,
+    because a library may quote a part of a value, or quote the value in another notation."""
+    user, _, _, query = parts_of(url)
+    values = [unquote(user), *(value for _, value in parse_qsl(query))]
+    hidden = set(_WORD.findall(" ".join([url, *values]))) - set(_WORD.findall(f"{mask(url)} {unquote(mask(url))}"))
+    return _WORD.sub(lambda word: MASK if word[0] in hidden else word[0], text)
 
 
 def identify_database(url: str) -> tuple[str, str]:

@@ -114,7 +114,7 @@ class KafkaBroker:
                     settings: dict[str, Any] = logged_in(self._settings) | _ADMIN | {"error_cb": self._on_error}
                     self._open = AdminClient(settings)
                 except KafkaException as error:
-                    raise refuse_settings(self.url, error) from error
+                    raise refuse_settings(self.url, error) from None
                 open_owners.add(self)
             return self._open
 

@@ -17,7 +17,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from confluent_kafka import Consumer, KafkaError, KafkaException
 
 from bothends.base.config import passwords
-from bothends.base.config.urls import mask
+from bothends.base.config.urls import mask, mask_quoted
 from bothends.brokers.time_limit import time_left
 from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, ConfigError, PublishError
@@ -114,17 +114,17 @@ def common_settings(url: str, options: dict[str, Any]) -> dict[str, Any]:
         for name, value in fixed.items():
             if name in settings and str(settings[name]).lower() != str(value).lower():
                 raise ConfigError(
-                    f"{mask(url)!r} sets {name}={settings[name]}, but bothends needs {name}={value}: remove the setting"
+                    f"{mask(url)!r} sets {name}, but bothends needs {name}={value}: remove the setting"
                     + (', and use consumer(start="latest") to skip old events' if name == "auto.offset.reset" else "")
                 )
     return _COMMON_DEFAULTS | {"bootstrap.servers": hosts} | settings
 
 
 def refuse_settings(url: str, error: KafkaException) -> ConfigError:
-    """Returns the ConfigError for settings that the client refuses."""
+    """Returns the ConfigError for settings that the client refuses. Raise it from None, since ``error`` may quote a secret."""
     reason = error.args[0] if error.args else error
     text = reason.str() if isinstance(reason, KafkaError) else str(reason)
-    return ConfigError(f"the Kafka client refuses the settings of {mask(url)!r}: {text}")
+    return ConfigError(f"the Kafka client refuses the settings of {mask(url)!r}: {mask_quoted(text, url)}")
 
 
 # Errors

@@ -79,7 +79,7 @@ class KafkaPublisher:
         try:
             self._producer: Producer | None = Producer(conf)
         except KafkaException as error:
-            raise refuse_settings(url, error) from error
+            raise refuse_settings(url, error) from None
         self._ended: list[BatchReport] = []
         self._pending = 0
         self._culprit: PublishError | None = None

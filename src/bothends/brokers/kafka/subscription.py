@@ -147,7 +147,7 @@ class KafkaSubscription(OffsetSubscription, RestingSubscription):
         try:
             self._client = Consumer(conf)
         except KafkaException as error:
-            raise refuse_settings(url, error) from error
+            raise refuse_settings(url, error) from None
         self._topics = topics_now
         self._positions = KafkaGroupOffsetClient(self._client, topics_now.known, group, database)
         self._client.subscribe(list(topics), on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_lost)

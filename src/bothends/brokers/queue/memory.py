@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
+from bothends.base.config.urls import mask
 from bothends.base.events import queue_of
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition, QueueState, Resource, TopicState
 from bothends.brokers.log.log import refusals
@@ -239,7 +240,7 @@ class MemoryQueueBroker(QueueBroker):
         super().__init__(url)
         parts = urlsplit(url)
         if options or parse_qsl(parts.query):
-            raise ConfigError(f"memqueue://name takes no options: {url!r}")
+            raise ConfigError(f"memqueue://name takes no options: {mask(url)!r}")
         self.server = _SERVERS.setdefault(parts.netloc + parts.path, MemoryQueueServer())
 
     def open_server(self) -> MemoryQueueServer:

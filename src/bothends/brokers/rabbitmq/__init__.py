@@ -14,7 +14,7 @@ from urllib.parse import parse_qsl, urlencode
 import pika
 
 from bothends.base.codecs.requests import TO_QUEUES
-from bothends.base.config.urls import mask, parts_of
+from bothends.base.config.urls import mask, mask_quoted, parts_of
 from bothends.base.events import queue_of
 from bothends.brokers.contract import Features, Lag, Partition, StartAt, Subscription, TopicState
 from bothends.brokers.log.broker import RecordsBroker, keep_s_of
@@ -46,9 +46,9 @@ def settings_of(url: str, options: dict[str, Any]) -> tuple[RabbitClusterConnect
             raise ValueError("a host is empty")
         parameters = [pika.URLParameters(f"{login}{node}{path}?{urlencode(settings)}") for node in nodes]
         return RabbitClusterConnector(parameters), retention
-    except (ValueError, TypeError) as error:
+    except (ValueError, TypeError, SyntaxError, OSError) as error:  # pika evaluates ssl_options, and opens its files
         is_about_option = "parameter" in str(error) or "_" in str(error)
-        why = str(error) if is_about_option else "write it like amqp://user:password@host:5672/vhost"
+        why = mask_quoted(str(error), url) if is_about_option else "write it like amqp://user:password@host:5672/vhost"
         raise ConfigError(f"{mask(url)!r} cannot be used: {why}") from None
 
 

@@ -11,7 +11,7 @@ ever). The other parameters are redis-py's.
 from typing import Any
 from urllib.parse import parse_qsl, urlencode
 
-from bothends.base.config.urls import mask
+from bothends.base.config.urls import mask, mask_quoted
 from bothends.brokers.log.broker import RecordsBroker, keep_s_of
 from bothends.brokers.redis.client import connect, errors, errors_of, info_of, warnings_of
 from bothends.brokers.redis.records import RedisRecordLog
@@ -41,7 +41,7 @@ class RedisBroker(RecordsBroker):
         try:
             connect(self._address).connection_pool.make_connection()  # its error names an unknown option
         except (ValueError, TypeError) as error:
-            raise ConfigError(f"{mask(url)} is not a URL that redis-py can use: {error}") from error
+            raise ConfigError(f"{mask(url)} is not a URL that redis-py can use: {mask_quoted(str(error), url)}") from None
 
     def open_records(self) -> RedisRecordLog:
         return RedisRecordLog(

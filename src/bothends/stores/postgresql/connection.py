@@ -23,6 +23,7 @@ from urllib.parse import parse_qsl
 from bothends.base.config import passwords
 from bothends.base.config.urls import mask, normal_database, parts_of
 from bothends.base.system.executors import in_own_thread
+from bothends.core.credentials import mask_credentials
 from bothends.errors import ConfigError, MissingExtra, StoreUnavailable
 from bothends.stores.connection import CommitRefused, CommittedFirst, NoAnswer
 from bothends.stores.guard import Guard
@@ -599,7 +600,7 @@ def _unavailable(error: psycopg.OperationalError) -> StoreUnavailable:
             "the pooler does not forward startup options: remove them from the URL or Django's OPTIONS, and run `alter role "
             "... set ...`"
         )
-    return StoreUnavailable(f"PostgreSQL cannot be used: {message}; {hint}")
+    return StoreUnavailable(f"PostgreSQL cannot be used: {mask_credentials(message)}; {hint}")
 
 
 def _reads_from_a_standby() -> StoreUnavailable:
