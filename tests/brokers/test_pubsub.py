@@ -79,7 +79,7 @@ def _numbers(records):
         ("pubsub://shop", "HOST/PROJECT"),
         ("pubsub:///a/b", "HOST/PROJECT"),
         ("pubsub://me:secret@host/shop", "HOST/PROJECT"),
-        ("pubsub://host:port/shop", "HOST/PROJECT"),
+        ("pubsub://host:port/shop", "each port as a number"),
         ("pubsub:///shop?lease_s=601", "from 1 to 600"),
         ("pubsub:///shop?wait_s=nan", "wait_s must be a number"),
         ("pubsub:///shop?emulator=true", "emulator's host"),

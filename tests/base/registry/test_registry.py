@@ -221,7 +221,7 @@ def test_no_error_of_the_registry_kills_a_message_or_shows_the_password(
             desk.deliver(record(desk, cls(*VALUES), 1))
     assert desk.rows("state", "inbox") == []
     assert set(proxy.logins) == {"Basic " + base64.b64encode(b"me:s@cr/t").decode()}
-    with pytest.raises(ConfigError, match=r"^the registry URL is ambiguous"):
+    with pytest.raises(ConfigError, match=r"^the registry URL cannot be parsed"):
         normal_registry("http://me:s@cr/t@host")
 
 

@@ -141,8 +141,8 @@ def _split(url: str, known: tuple[str, ...], what: str, example: str) -> tuple[s
         return scheme, _file(rest, what)
     if not _is_unambiguous(scheme, f"{scheme}://{rest.rstrip()}"):
         raise ConfigError(
-            f"{what} cannot be parsed; write it like {scheme}://user:password@host:port/name?option=value, and "
-            "percent-encode the special characters of each part: @ as %40, / as %2F, ? as %3F, # as %23, & as %26, = as %3D"
+            f"{what} cannot be parsed; give each port as a number and each option as name=value, and percent-encode special "
+            "characters in passwords and names: @ as %40, / as %2F, ? as %3F, # as %23, & as %26, = as %3D"
         )
     return scheme, rest.rstrip()
 
