@@ -1,5 +1,6 @@
 """The finding ``failing``, on the rows that a worker's failed attempts leave."""
 
+import re
 from contextlib import closing
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -52,7 +53,9 @@ def test_ten_messages_are_failing_after_a_minute_and_one_after_fifteen(desk, cou
     desk.forward(failing_s - quiet_s)
     [finding] = found(desk)
     assert finding.what.startswith(f"{count} message")
-    assert ("of order.placed keep" in finding.what, finding.what.endswith("KeyError: 'template'")) == (True, True)
+    assert re.search(
+        r"of order.placed keep.*: KeyError at test_failing.py:\d+, in handler \(fingerprint \w{16}\)$", finding.what
+    )
     assert finding.since_s >= failing_s
 
 
@@ -61,7 +64,7 @@ def test_only_errors_that_the_handler_did_not_expect_count(desk):
     fail(desk, [*expected, HandlerTimeout("30 s")])
     desk.forward(3_600)
     [finding] = found(desk)
-    assert (finding.what.startswith("1 message "), finding.what.endswith("HandlerTimeout: 30 s")) == (True, True)
+    assert (finding.what.startswith("1 message "), ": HandlerTimeout at " in finding.what) == (True, True)
 
 
 def test_expected_errors_neither_count_after_a_doubtful_attempt_nor_hide_others(desk, monkeypatch):
@@ -74,10 +77,12 @@ def test_expected_errors_neither_count_after_a_doubtful_attempt_nor_hide_others(
     assert finding.what.startswith("1 message ")
 
 
-def test_the_commonest_error_is_quoted_although_its_texts_differ(desk):
+def test_the_commonest_error_is_named_although_its_texts_differ(desk):
     fail(desk, [*[ValueError("rare")] * 3, *(KeyError(f"user {number}") for number in range(7))])
     desk.forward(60)
-    assert "KeyError: 'user " in found(desk)[0].what
+    [numbers] = desk.run(status.consumer_status(desk.store.admin))
+    assert numbers["failing"][0]["error"].startswith("KeyError: 'user ")
+    assert (": KeyError at " in found(desk)[0].what, "user " in str(found(desk))) == (True, False)
 
 
 def test_time_behind_another_message_does_not_count_as_failing(desk):
@@ -107,10 +112,10 @@ def test_the_finding_ends_when_the_retries_succeed(desk):
 
 def test_each_type_has_its_own_count():
     def failed(name, count):
-        return [symptom_rows.FailedMessage(name, "KeyError: 1", "KeyError", 60.0)] * count
+        return [symptom_rows.FailedMessage(name, "KeyError: 1", None, 60.0, "orders", "m1")] * count
 
-    types = symptoms.failing_types([*failed("a", 5), *failed("b", 10), *failed("c", 5), *failed("d", 11)])
-    assert [(entry["name"], entry["messages"]) for entry in types] == [("d", 11), ("b", 10)]
+    groups = symptoms.failing_groups([*failed("a", 5), *failed("b", 10), *failed("c", 5), *failed("d", 11)])
+    assert [(messages[0].name, len(messages)) for messages in groups] == [("d", 11), ("b", 10)]
 
 
 def fail_behind_a_limit(desk, errors):
@@ -135,7 +140,7 @@ def test_failures_count_while_their_retries_wait_for_a_limit(desk):
     fail_behind_a_limit(desk, [*expected, *[KeyError("template")] * 10])
     desk.forward(60)
     [finding] = found(desk)
-    assert (finding.what.startswith("10 messages "), finding.what.endswith("KeyError: 'template'")) == (True, True)
+    assert (finding.what.startswith("10 messages "), ": KeyError at " in finding.what) == (True, True)
 
 
 def test_retries_at_the_front_of_a_wait_queue_do_not_hide_the_wait_behind_them(desk):

@@ -1,10 +1,12 @@
 """Alerts: told once when a problem begins and once when it ends, also when the relay, the database or the receiver is away."""
 
 import json
+import re
+import shlex
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
@@ -12,14 +14,20 @@ from typing import Any
 
 import pytest
 
+from bothends import Retry
 from bothends.admin import alerts, status
 from bothends.admin.alerts import AlertMonitor
 from bothends.admin.console import AdminSession
 from bothends.admin.metrics import DatabaseMetrics
+from bothends.core.consuming import FailureDecision, decide_failure
+from bothends.core.limits import AppliedLimit
+from bothends.core.retry_causes import RetryCause, history_with_cause
 from bothends.errors import ConfigError
 from bothends.features.wiring import status_hooks
 from bothends.service.application import load
 from bothends.stores import troubles
+from bothends.stores.outages import outage_rows
+from bothends.stores.outages.circuit import CircuitBreakerRecord, CircuitState, circuit_name
 from bothends.stores.troubles import HealthProblem
 from bothends.telemetry.metrics import text
 from tests.admin.shelf import Shelf
@@ -98,7 +106,7 @@ def test_a_cause_is_told_once_then_when_it_is_old_and_not_on_hold(watch: Watch, 
     assert watch.after(1) == ["firing inventory.stock/new_cause/aa"]
     [told] = watch.receiver.got
     assert (told["owner"], told["runbook"]) == ("team-stock", "https://wiki/stock")
-    assert ("no account" in told["text"], "<" in told["text"], "DE1234" in str(told)) == (True, False, False)
+    assert told["what"] == "1 dead letter with a new cause: handler_error (fingerprint aa)"
     assert [name for name in told if f"`{name}`" not in (ROOT / "docs/reference/health.md").read_text("utf-8")] == []
     shelf.letter("m2", fingerprint="aa", age_s=4000)
     assert watch.after(1) == ["firing inventory.stock/old_dead_letter"]
@@ -201,7 +209,7 @@ def test_the_process_sends_without_a_scrape_and_without_a_relay(
 ) -> None:
     shelf.outbox()
     monkeypatch.setenv("BOTHENDS_ALERT_AFTER_S", "0")
-    command = [sys.executable, "-m", "bothends", "metrics", "--port", "0"]
+    command = [sys.executable, "-m", "bothends", "metrics", "--port", "0", "--app", "shop"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
         try:
             until(lambda: any(one["kind"] == "no_relay" for one in watch.receiver.got))
@@ -209,6 +217,7 @@ def test_the_process_sends_without_a_scrape_and_without_a_relay(
             process.terminate()
         log = process.communicate(timeout=HANG_S)[0]
     assert (process.returncode, "alert_firing" in log, "s3cret" in log) == (0, True, False)
+    assert "start `bothends relay --app shop`" in [one["do"] for one in watch.receiver.got]
 
 
 def test_missing_events_are_told_at_once_for_each_source_and_an_id_mentions_nobody(watch: Watch, shelf: Shelf) -> None:
@@ -237,8 +246,88 @@ def test_missing_events_are_told_at_once_for_each_source_and_an_id_mentions_nobo
     ]
 
 
-def test_an_error_does_not_steer_the_chat_or_terminal_that_shows_its_alert(watch: Watch, shelf: Shelf) -> None:
+def test_a_name_does_not_steer_the_chat_or_terminal_that_shows_its_alert(watch: Watch, shelf: Shelf) -> None:
     shelf.letter()
-    shelf.sql("update {s}.dead_letters set error = :error", error="\x1b[2J\u202e")
+    shelf.sql("update {s}.dead_letters set reason = :reason", reason="\x1b[2J\u202e<!channel>")
     watch.after(0)
-    assert r"a new cause: \x1b[2J\u202e" in watch.receiver.got[0]["text"]
+    assert r"a new cause: \x1b[2J\u202e‹!channel›" in watch.receiver.got[0]["text"]
+
+
+SECRET = "eve_example"
+
+
+def _failure() -> FailureDecision:
+    try:
+        raise KeyError(SECRET)
+    except KeyError as error:
+        return decide_failure(Retry(), error, attempts=0, at="2026-01-01T00:00:00Z")
+
+
+def _add_dead_letter(shelf: Shelf) -> None:
+    failure = _failure()
+    shelf.letter(key=SECRET.encode(), fingerprint=failure.fingerprint)
+    shelf.sql("update {s}.dead_letters set error = :error, history = :history", error=failure.error, history=failure.history)
+
+
+def _add_failing_message(shelf: Shelf) -> None:
+    failure = _failure()
+    shelf.block(SECRET.encode(), "retrying")
+    shelf.parked("p1", SECRET.encode())
+    shelf.sql(
+        "update {s}.parked set reason = 'handler_error', attempts = 1, parked_at = {ago:age_s}, error = :error, "
+        "history = :history",
+        age_s=1000,
+        error=failure.error,
+        history=history_with_cause(failure.history, RetryCause(failure.fingerprint, SECRET)),
+    )
+
+
+def _add_outage(shelf: Shelf) -> None:
+    _add_failing_message(shelf)
+    shelf.sql("update {s}.parked set reason = 'transient'")
+    now_s = shelf.run(outage_rows.read(shelf.admin, shelf.consumer())).now_s
+    circuit = CircuitBreakerRecord(1, now_s - 600, now_s + 600, CircuitState.OPEN, system="stripe")
+    name = circuit_name("order.created", AppliedLimit.of_value("", SECRET, is_secret=False))
+    shelf.run(outage_rows.write(shelf.admin, shelf.consumer(), name, circuit, None))
+
+
+_ORIGIN = r"KeyError at test_alerts.py:\d+, in _failure \(fingerprint [0-9a-f]{16}\)$"
+
+
+@pytest.mark.parametrize(
+    ("add_problem", "kind", "what"),
+    [
+        (_add_dead_letter, "new_cause", _ORIGIN),
+        (_add_failing_message, "failing", _ORIGIN),
+        (_add_outage, "system_unavailable", "has waited .* for 'stripe'"),
+    ],
+    ids=["dead", "failing", "outage"],
+)
+def test_an_alert_holds_no_data_and_its_first_command_shows_the_error(
+    watch: Watch,
+    shelf: Shelf,
+    bothends: Cli,
+    caplog: pytest.LogCaptureFixture,
+    add_problem: Callable[[Shelf], None],
+    kind: str,
+    what: str,
+) -> None:
+    add_problem(shelf)
+    alerted = []
+    for seconds in (0, 60):
+        watch.after(seconds)
+        alerted += watch.receiver.got
+    [alert] = [one for one in alerted if one["kind"] == kind]
+    assert re.search(what, alert["what"])
+    assert SECRET not in f"{alerted} {caplog.text} {text(watch.alerts.gauges())} {bothends('metrics')}"
+    assert f"KeyError: '{SECRET}'" in bothends(*shlex.split(alert["do"].split("`")[1])[1:])
+
+
+@pytest.mark.parametrize("history", ["[]", "", "{}", "[7]", '[{"at": "2026-01-01T00:00:00Z", "error": "eve_example: no"}]'])
+def test_the_first_word_of_an_error_without_a_traceback_is_not_taken_for_its_class(
+    watch: Watch, shelf: Shelf, history: str
+) -> None:
+    shelf.letter()
+    shelf.sql("update {s}.dead_letters set error = 'eve_example: no', history = :history", history=history)
+    watch.after(0)
+    assert watch.receiver.got[0]["what"] == "1 dead letter with a new cause: handler_error (fingerprint 8f31c0de)"

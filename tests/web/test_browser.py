@@ -298,6 +298,21 @@ def test_a_live_page_follows_pauses_and_says_when_its_numbers_are_old(shop: Shop
         expect(page.get_by_role("heading", level=1)).to_have_text("Waiting keys")
 
 
+def test_without_its_database_a_page_says_so_and_a_sign_out_does_not_claim_success(shop):
+    with browsing(shop, "(Service Unavailable)", "(Unauthorized)") as page:
+        shop.shelf.sql("alter table {s}.meta rename to away")
+        expect(page.get_by_role("alert")).to_contain_text("The database of inventory lacks the right bothends tables")
+        look(page)
+        page.reload()
+        look(page)
+        press(page, "Sign out")
+        expect(page.get_by_role("alert")).to_contain_text("This browser is signed out, but the session has not ended")
+        look(page)
+        shop.shelf.sql("alter table away rename to {s}.meta")
+        press(page, "Back to the overview")
+        expect(page.get_by_label("Token")).to_be_visible()
+
+
 def test_an_outage_is_shown_and_can_be_tried_now(shop):
     shelf = shop.shelf
     number = shelf.consumer()
@@ -306,7 +321,7 @@ def test_an_outage_is_shown_and_can_be_tried_now(shop):
     name = circuit_name("order.created", AppliedLimit.of_value("", "<b>acme</b>", is_secret=False))
     shelf.run(outage_rows.write(shelf.admin, number, name, circuit, None))
     with browsing(shop) as page:
-        expect(page.locator("main")).to_contain_text("order.created (for '<b>acme</b>') has waited")
+        expect(page.locator("main")).to_contain_text("order.created (for some values of by=) has waited")
         look(page)
         press(page, STOCK)
         expect(page.locator("main")).to_contain_text(f"order.created (for <b>acme</b>) has waited 2 h for {EVIL[:100]}")

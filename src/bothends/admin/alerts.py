@@ -32,7 +32,7 @@ _NEVER_TAKEN = (400, 413, 422)
 """HTTP statuses that reject one particular alert. That alert is dropped, so that it does not block later ones."""
 LOOK_S = 10.0
 _PLAIN = str.maketrans("<>@", "‹›＠")
-"""Replaces the characters with which an error's text could become a mention or a disguised link in a chat."""
+"""Replaces the characters with which an event type or an id could become a mention or a disguised link in a chat."""
 _log = logs.get("alerts")
 
 
@@ -98,7 +98,8 @@ class AlertWebhookSender:
 class AlertMonitor:
     """Logs and sends an application's alerts. One thread calls ``look`` and ``send``; any thread may call ``gauges``.
 
-    Raises ConfigError for an invalid ``alert_webhook_url``.
+    ``reword`` writes the commands in a problem's fix as the alert's reader must run them. Raises ConfigError for an invalid
+    ``alert_webhook_url``.
     """
 
     def __init__(
@@ -107,8 +108,10 @@ class AlertMonitor:
         hooks: StatusHooks,
         service: str | None = None,
         clock: Callable[[], float] = time.monotonic,
+        reword: Callable[[str], str] = hint,
     ) -> None:
         self._app = app
+        self._reword = reword
         self._watch = ProblemWatch(app, hooks, service, clock)
         urls = (app.settings[chosen.name].alert_webhook_url for chosen in app.chosen(service))
         self._webhooks = {url: AlertWebhookSender(url) for url in urls if url}
@@ -137,7 +140,7 @@ class AlertMonitor:
             "kind": problem.kind,
             "where": problem.where,
             "what": self._app.redactor.text(problem.what),
-            "do": hint(problem.fix if is_plain else "`bothends health` shows the next step"),
+            "do": self._reword(problem.fix if is_plain else "`bothends health` shows the next step"),
             "since": f"{datetime.now(UTC) - timedelta(seconds=change.since_s):%Y-%m-%dT%H:%M:%SZ}",
             "owner": problem.owner,
             "runbook": problem.runbook,

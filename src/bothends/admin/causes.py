@@ -11,6 +11,7 @@ from bothends.admin.status_types import DeadLetterCounts
 from bothends.base.config.settings import EXAMPLES, seconds_of
 from bothends.core.begun import failed_runs
 from bothends.core.display import users_line
+from bothends.core.error_origins import origin_of
 from bothends.core.message_names import is_cause_of
 from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
 from bothends.engine.repairs.dead_letters import DeadLetterFilter, selection_of
@@ -94,6 +95,8 @@ def of_consumer(admin: AdminSteps, consumer: int) -> Steps[DeadLetterCounts]:
     """Returns a consumer's dead letter counts for ``status``. The counts include all causes, while ``oldest_dead_age_s``
     ignores those on hold. ``causes`` lists the 100 newest."""
     totals, newest = yield from cause_rows.of_consumer(admin, consumer, _LISTED_MAX)
+    histories = (yield from cause_rows.histories(admin, [cause.example for cause in newest])) if newest else {}
+    origins = [origin_of(cause.error, histories.get(cause.example, "[]")) for cause in newest]
     return {
         "dead": totals.letters,
         "dead_on_hold": totals.letters_on_hold,
@@ -110,8 +113,11 @@ def of_consumer(admin: AdminSteps, consumer: int) -> Steps[DeadLetterCounts]:
                 "error": cause.error,
                 "type": cause.type,
                 "name": cause.name if is_cause_of(cause.fingerprint, cause.name) else cause.type,
+                "example": cause.example,
+                "error_class": origin.error_class,
+                "place": origin.place,
             }
-            for cause in newest
+            for cause, origin in zip(newest, origins, strict=True)
         ],
     }
 

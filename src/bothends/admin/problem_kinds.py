@@ -191,7 +191,8 @@ SECTIONS: dict[str, tuple[ProblemKind, ...]] = {
         ProblemKind(
             "failing",
             "Messages of one event type or task [keep failing](#failing-and-late) with an unexpected exception or a timeout.",
-            "Fix the error that the finding quotes, and then [retry the messages](operations.md#retrying-messages).",
+            "`bothends keys list --group fingerprint` shows the error. Fix it, and then "
+            "[retry the messages](operations.md#retrying-messages).",
         ),
         ProblemKind(
             "dead_letters",
@@ -428,7 +429,7 @@ SECTIONS: dict[str, tuple[ProblemKind, ...]] = {
         ProblemKind(
             "new_cause",
             "A consumer has its first open dead letter with a given [cause](../how-to/repair.md).",
-            "List the dead letters with the command that the alert includes.",
+            "Read the error with the command that the alert includes.",
             level="alert",
             alert="at_once",
             critical=False,

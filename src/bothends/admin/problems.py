@@ -14,7 +14,9 @@ from bothends.admin.problem_kinds import ProblemKind, kind_of, kind_of_warning
 from bothends.admin.status_types import AppStatus, ConsumerStatus, MuteWithProblems
 from bothends.admin.troubles import as_finding
 from bothends.base.config.settings import Settings
+from bothends.core.command_texts import argument
 from bothends.core.display import amount, duration
+from bothends.core.error_origins import describe_origin
 from bothends.service.application import LoadedApplication
 from bothends.stores.troubles import HealthProblem
 from bothends.telemetry.metrics import Values
@@ -178,6 +180,11 @@ def _of_dead_letters(consumer: ConsumerStatus, settings: Settings) -> Iterator[H
     for cause in consumer["causes"]:
         if not cause["on_hold"]:
             task = "" if cause["name"] == cause["type"] else f" in {cause['name']}"
-            what = f"{amount(cause['count'], 'dead letter')} with a new cause{task}: {cause['error'][:200] or cause['reason']}"
-            fix = f"`bothends dead list --consumer {consumer['consumer']} --fingerprint {cause['fingerprint']}`"
+            origin = describe_origin(cause["error_class"], cause["place"], cause["fingerprint"], otherwise=cause["reason"])
+            what = f"{amount(cause['count'], 'dead letter')} with a new cause{task}: {origin}"
+            of_consumer = f"--consumer {argument(consumer['consumer'])}"
+            fix = (
+                f"`bothends dead show {cause['example']} {of_consumer}` shows the error and the message, and "
+                f"`bothends dead list {of_consumer} --fingerprint {cause['fingerprint']}` lists the dead letters"
+            )
             yield HealthProblem("new_cause", what, fix, cause["oldest_age_s"], cause["fingerprint"])

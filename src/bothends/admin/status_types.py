@@ -147,6 +147,9 @@ class UnreadableOutboxStatus(TypedDict):
 
 
 class CauseStatus(TypedDict):
+    """The open dead letters with one fingerprint. `example` is the oldest. `error_class` and `place` name its exception's class
+    and line of code, and are null if those are unknown."""
+
     fingerprint: str
     count: int
     oldest_age_s: float
@@ -155,6 +158,9 @@ class CauseStatus(TypedDict):
     error: str
     type: str
     name: str
+    example: int
+    error_class: str | None
+    place: str | None
 
 
 class DeadLetterCounts(TypedDict):
@@ -186,12 +192,16 @@ class ExclusiveRun(TypedDict):
 
 
 class FailingType(TypedDict):
-    """The messages of one event type or task that keep failing. `error` is the commonest error."""
+    """The messages of one event type or task that keep failing. `error` is the commonest error. Its `fingerprint`, its
+    `error_class` and the `place` in the code are null if they are unknown."""
 
     name: str
     messages: int
     oldest_age_s: float
     error: str
+    fingerprint: str | None
+    error_class: str | None
+    place: str | None
     capped: list[str]
 
 

@@ -11,6 +11,7 @@ from bothends.admin.waits import share_of_deadline
 from bothends.base.config.settings import Settings
 from bothends.core.command_texts import argument
 from bothends.core.display import amount, at_least, capped_names, duration, plural, rounded
+from bothends.core.error_origins import describe_origin, origin_of
 from bothends.core.message_names import NAME_MAX
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.contract import AdminSteps
@@ -25,7 +26,6 @@ DEADLINE_SHARE = 0.75
 """A message with a deadline is late once it has waited for this share of its time."""
 _LISTED_MAX = 10
 _OTHERS_NAMED = 2
-_ERROR_MAX = 200
 _TREND_S = (20.0, 450.0)
 """The shortest and the longest period in which a backlog must fall."""
 
@@ -37,7 +37,24 @@ def read_failing(
     counts of its status."""
     failed = (yield from symptom_rows.failed(admin, consumer, besides=besides)) if parked else []
     failed += (yield from symptom_rows.failed_behind_limits(admin, consumer)) if waiting else []
-    return failing_types([message for message in failed if message.name not in besides])
+    failed = [message for message in failed if message.name not in besides]
+    types = []
+    for messages in failing_groups(failed):
+        example = _with_commonest_error(messages)
+        origin = origin_of(example.error, (yield from symptom_rows.history_of(admin, consumer, example)))
+        entry: FailingType = {
+            "name": example.name,
+            "messages": at_least(len(messages), len(failed) >= FAILED_MAX),
+            "oldest_age_s": rounded(max(message.age_s for message in messages)),
+            "error": example.error,
+            "fingerprint": example.fingerprint,
+            "error_class": origin.error_class,
+            "place": origin.place,
+            "capped": [],
+        }
+        entry["capped"] = capped_names(entry)
+        types.append(entry)
+    return types
 
 
 def add_unmuted(admin: AdminSteps, consumer: ConsumerStatus, muted: Sequence[str]) -> Steps[None]:
@@ -48,43 +65,37 @@ def add_unmuted(admin: AdminSteps, consumer: ConsumerStatus, muted: Sequence[str
         consumer["failing"] += [entry for entry in others if entry["name"] not in listed]
 
 
-def failing_types(failed: Sequence[FailedMessage]) -> list[FailingType]:
-    """Returns the event types and tasks that keep failing, those with the most messages first."""
+def failing_groups(failed: Sequence[FailedMessage]) -> list[list[FailedMessage]]:
+    """Returns the messages of each event type and task that keeps failing, the largest group first."""
     by_name = defaultdict[str, list[FailedMessage]](list)
     for message in failed:
         by_name[message.name].append(message)
-    types = []
-    for name, messages in sorted(by_name.items(), key=lambda item: (-len(item[1]), item[0])):
-        oldest_s = max(message.age_s for message in messages)
-        if oldest_s >= (MANY_S if len(messages) >= MANY else ONE_S):
-            entry: FailingType = {
-                "name": name,
-                "messages": at_least(len(messages), len(failed) >= FAILED_MAX),
-                "oldest_age_s": rounded(oldest_s),
-                "error": _commonest_error(messages),
-                "capped": [],
-            }
-            entry["capped"] = capped_names(entry)
-            types.append(entry)
-    return types[:_LISTED_MAX]
+    groups = [
+        messages
+        for messages in by_name.values()
+        if max(message.age_s for message in messages) >= (MANY_S if len(messages) >= MANY else ONE_S)
+    ]
+    return sorted(groups, key=lambda messages: (-len(messages), messages[0].name))[:_LISTED_MAX]
 
 
-def _commonest_error(messages: Sequence[FailedMessage]) -> str:
-    """Returns the commonest text of the commonest cause. The texts of one cause may all differ, for example by an id."""
+def _with_commonest_error(messages: Sequence[FailedMessage]) -> FailedMessage:
+    """Returns a message with the commonest text of the commonest cause. The texts of one cause may all differ, for example by
+    an id."""
     [(cause, _)] = Counter(message.cause for message in messages).most_common(1)
     [(error, _)] = Counter(message.error for message in messages if message.cause == cause).most_common(1)
-    return error
+    return next(message for message in messages if (message.cause, message.error) == (cause, error))
 
 
 def failing(consumer: ConsumerNumbers) -> list[HealthProblem]:
-    """Returns the finding that a consumer's messages keep failing, with the error of the type that has the most of them."""
+    """Returns the finding that a consumer's messages keep failing, with the cause for the type that has the most of them."""
     if not (types := consumer["failing"]):
         return []
     worst, name = types[0], argument(consumer["consumer"])
     others = f", as well as messages of {amount(len(types) - 1, 'other type')}" if types[1:] else ""
+    origin = describe_origin(worst["error_class"], worst["place"], worst["fingerprint"], otherwise="an unexpected error")
     what = (
         f"{amount(worst['messages'], 'message')} of {worst['name']} {plural(worst['messages'], 'keeps', 'keep')} failing"
-        f"{others}, for up to {duration(worst['oldest_age_s'])}: {worst['error'][:_ERROR_MAX]}"
+        f"{others}, for up to {duration(worst['oldest_age_s'])}: {origin}"
     )
     fix = (
         f"`bothends keys list --group fingerprint --consumer {name}` shows the errors; once the cause is fixed, "

@@ -31,6 +31,7 @@ from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, PublishError
 from bothends.stores.celery_calls.rows import CallRow
 from bothends.stores.celery_calls.sending import NewCall
+from bothends.stores.troubles import safe_database_error_text
 
 _TYPE_HEADER = ("ce_type", CELERY_TASK_TYPE.encode())
 
@@ -106,7 +107,7 @@ class CallTablePublisher:
         except Exception as error:
             if not is_database_error(error):
                 raise
-            text = f"the call cannot be added to the table celery_calls: {describe_error(error)}"
+            text = f"the call cannot be added to the table celery_calls: {safe_database_error_text(error)}"
             failures |= dict.fromkeys(calls, PublishError(text, blame=Blame.TOPIC, reason="unavailable"))
         self._reports.append(BatchReport(batch, failures))
         self._pending += len(records)

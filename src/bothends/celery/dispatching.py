@@ -171,7 +171,8 @@ class CallDispatcher:
                 text = f"Celery's broker did not accept the call: {rejection.text}"
                 alike[rejection._replace(text=text), _RETRIES.after(call.attempts + 1)].append(call.id)
             elif (row := (yield from rows.lock(store, call.id))) is not None and row.state in ("waiting", "held"):
-                yield from failures.store_unfinished(self._app, self._database, row, failures.CallRefused(rejection.text))
+                error = failures.CallRefused(rejection.text + rejection.detail)
+                yield from failures.store_unfinished(self._app, self._database, row, error)
         for (rejection, pause_s), ids in alike.items():
             yield from sending.hold(store, ids, rejection.text, pause_s, is_refusal=rejection.is_refusal)
 

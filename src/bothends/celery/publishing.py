@@ -26,6 +26,8 @@ class Rejection(NamedTuple):
     text: str
     is_refusal: bool
     """True if the call itself is invalid or unroutable. False if it only has to wait, as for a full queue."""
+    detail: str = ""
+    """Continues ``text`` with an error that may quote the call. Only a dead letter gets it, since alerts show ``text``."""
 
 
 Outcomes = dict[str, Rejection | None]
@@ -131,7 +133,7 @@ class KombuChannel:
             # Without ``mandatory``, RabbitMQ confirms and drops a message that no queue takes.
             self._producer.publish(**message | {"declare": None, "mandatory": self._has_confirms})
         except ENCODING_ERRORS as error:  # nothing was sent
-            self._outcomes[id] = Rejection(f"it cannot be encoded: {describe_error(error)}", True)
+            self._outcomes[id] = Rejection("it cannot be encoded", True, f": {describe_error(error)}")
             return
         self._last_tag += 1
         self._unconfirmed[self._last_tag] = (id, message["headers"][PUBLISH_HEADER])

@@ -4,6 +4,7 @@ import math
 import os
 import signal
 import threading
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -12,7 +13,7 @@ from bothends.admin.console import console
 from bothends.admin.metrics import DatabaseMetrics, gauges
 from bothends.admin.status import read
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
-from bothends.cli.output import as_json, note
+from bothends.cli.output import as_json, copyable, note
 from bothends.features.wiring import status_hooks
 from bothends.service.application import LoadedApplication
 from bothends.telemetry import logs
@@ -39,7 +40,7 @@ def metrics(
     """
     with console(app or app_option, {"metrics_host": host, "log_format": "json" if json else None}) as app_console:
         if port is not None:
-            _serve(app_console.app, service, port)
+            _serve(app_console.app, app or app_option, service, port)
             return
         numbers = read(app_console, service, status_hooks())
         values = gauges(app_console, numbers, status_hooks())
@@ -60,7 +61,7 @@ def metrics(
         print(text(values), end="")
 
 
-def _serve(app: LoadedApplication, service: str | None, port: int) -> None:
+def _serve(app: LoadedApplication, app_option: str | None, service: str | None, port: int) -> None:
     """Serves the metrics and sends alerts until SIGTERM or SIGINT. The process stays ready while a database is unreachable,
     since it must report that outage."""
     from bothends.admin.alerts import LOOK_S, AlertMonitor
@@ -72,7 +73,8 @@ def _serve(app: LoadedApplication, service: str | None, port: int) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stop.set())
     figures = DatabaseMetrics(app, status_hooks(), service)
-    alerts = AlertMonitor(app, status_hooks(), service)
+    sources = {declared.source for declared in app.services}
+    alerts = AlertMonitor(app, status_hooks(), service, reword=partial(copyable, app=app_option, sources=sources))
     with serving(settings.metrics_host, port, lambda: figures.text() + text(alerts.gauges())):
         while not stop.is_set():
             alerts.look(figures.numbers())

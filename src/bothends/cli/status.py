@@ -169,7 +169,7 @@ def _print_details(consumer: ConsumerStatus) -> None:
     for wait in consumer["limits"]:
         say(describe_wait(wait))
     for outage in consumer["outages"]:
-        say(f"{consumer['consumer']}: {describe_outage(outage)}")
+        say(f"{consumer['consumer']}: {describe_outage(outage, with_values=True)}")
     if consumer["parked_full"]:
         say(f"{consumer['consumer']} has stopped fetching new messages: it has reached the limit of parked messages")
     for run in consumer["exclusive"]:

@@ -63,6 +63,8 @@ RETIRED: Final = "retired:"
 """Followed by an event type. The timestamped row says that a consumer with a handler for it was removed."""
 POSITION: Final = "position:"
 """Followed by a forgotten consumer's name. The timestamped row says where it stopped."""
+SIGNED_OUT: Final = "signed_out:"
+"""Followed by the id of a dashboard session that has ended. The row holds the Unix time after which it can be removed."""
 
 # Prefixes that a consumer's number follows. These rows are removed with the consumer: see ``consumer_patterns``.
 

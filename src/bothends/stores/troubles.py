@@ -19,7 +19,7 @@ from bothends.stores import Store, dated_rows, meta, schema
 from bothends.stores.carried_over import NOTE
 from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.dialect import SqlBuilder
-from bothends.stores.faults import fault_of, is_refusal
+from bothends.stores.faults import fault_of, is_refusal, sqlstate_of
 from bothends.stores.meta import BEGINS, beginning
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs, outages
@@ -36,7 +36,11 @@ RENEW_S = 10.0
 
 class HealthProblem(NamedTuple):
     """A problem with its fix, whether it becomes a finding, a warning or an alert. Workers and relays store only the first
-    three fields, and their texts never quote a message."""
+    three fields.
+
+    Any problem may be posted to a chat. So no field holds the text of a handler's error, or a message's key, body or value of
+    ``by``. ``fix`` names the command that shows those.
+    """
 
     kind: str
     """A name from ``admin/problem_kinds.py``, which stays the same while the numbers in ``what`` change."""
@@ -73,6 +77,12 @@ def safe_error_text(error: object) -> str:
     """Returns a description of ``error`` that is safe to store: its text for configuration, lost-position and publish errors,
     and otherwise only its class name, since the text may quote a message."""
     return describe_error(error) if isinstance(error, ConfigError | PositionLost | PublishError) else type(error).__name__
+
+
+def safe_database_error_text(error: Exception) -> str:
+    """Like ``safe_error_text``, with the SQLSTATE of a database error. The database's own text may quote a row."""
+    code = sqlstate_of(error)
+    return safe_error_text(error) if code is None else f"{safe_error_text(error)} (SQLSTATE {code})"
 
 
 def note(texts: SqlBuilder, place: str, reporter: str, trouble: HealthProblem) -> Steps[None]:

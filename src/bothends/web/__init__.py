@@ -37,7 +37,8 @@ def app(service: Service, *others: Service, login: Login | None = None, login_ur
             "the dashboard has no login; pass login=, a function that takes a request and returns a bothends.web.User, or "
             "set BOTHENDS_WEB_TOKENS=NAME:operator:SECRET"
         )
-    return Dashboard(DashboardBackend(partial(observed, service, *others)), DashboardAuthenticator(tokens, login, login_url))
+    access = DashboardAuthenticator(tokens, login, login_url, services=[one.name for one in (service, *others)])
+    return Dashboard(DashboardBackend(partial(observed, service, *others)), access)
 
 
 def mount(application: ASGIApp, path: str, dashboard: ASGIApp) -> ASGIApp:

@@ -7,18 +7,23 @@ from __future__ import annotations
 
 import hmac
 import inspect
+import re
+import secrets
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from starlette.concurrency import run_in_threadpool
+from starlette.exceptions import HTTPException
 from starlette.requests import Request
 
 from bothends.errors import ConfigError
 
 SESSION_S = 12 * 3600
 _SECRET_MIN = 16
+_COOKIE = re.compile(r"([0-9]{1,11})\.([0-9a-f]{32})\.[0-9a-f]{64}")
+"""A session's expiry, its id, and the signature."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +40,17 @@ class User:
             raise ConfigError("a User needs a name of at most 200 characters, and the role 'viewer' or 'operator'")
 
 
+class DashboardSession(NamedTuple):
+    """The content of a cookie that is correctly signed and has not expired. The session may still have been signed out."""
+
+    id: str
+    user: User
+    expires_s: int
+    is_shared: bool
+    """Whether other processes, or this one after a restart, would accept the cookie."""
+
+
+SignOutCheck = Callable[[DashboardSession], Awaitable[bool]]
 Login = Callable[[Request], User | Awaitable[User | None] | None]
 
 
@@ -57,8 +73,8 @@ def tokens_of(setting: str | None) -> dict[str, User]:
 class DashboardAuthenticator:
     """Identifies dashboard users by bearer token, session cookie or the host application's login function.
 
-    A session cookie is its expiry time, signed with the user's token. So every replica accepts it without a session table, and
-    it becomes invalid when the token is removed.
+    A session cookie is a random id and an expiry time, signed with the user's token. So signing in writes nothing, every
+    replica accepts the cookie, and it becomes invalid when the token is removed.
     """
 
     tokens: Mapping[str, User] = field(repr=False)
@@ -68,29 +84,54 @@ class DashboardAuthenticator:
     """Whether a login link may carry the token. Allowed only for a token that expires with the process, because links end up in
     logs."""
     clock: Callable[[], float] = time.time
+    services: Sequence[str] = ()
+    """The names of the dashboard's services. A dashboard of other services does not accept its cookies, since that dashboard
+    may not see its sign-outs."""
 
-    async def user(self, request: Request) -> User | None:
+    async def user(self, request: Request, is_signed_out: SignOutCheck) -> User | None:
         scheme, _, token = request.headers.get("authorization", "").partition(" ")
-        user = (self._owner(token) if scheme.lower() == "bearer" else None) or self.of_session(request)
-        if user is not None or self.login is None:
+        if scheme.lower() == "bearer" and (user := self._owner(token)) is not None:
             return user
-        answer: object = await run_in_threadpool(self.login, request)
-        if inspect.isawaitable(answer):
-            answer = await answer
-        if answer is None or isinstance(answer, User):
-            return answer
-        raise ConfigError(f"login= returned a {type(answer).__name__}; return a bothends.web.User, or None to deny access")
+        try:
+            if (session := self.session_of(request)) is not None and not await is_signed_out(session):
+                return session.user
+        except HTTPException:
+            if (user := await self._of_login(request)) is None:
+                raise
+            return user
+        return await self._of_login(request)
 
-    def session(self, token: str) -> str | None:
-        """Returns the cookie of a new session, or None if the token is wrong."""
-        return None if self._owner(token) is None else _signed(token, str(int(self.clock()) + SESSION_S))
-
-    def of_session(self, request: Request) -> User | None:
-        cookie = request.cookies.get(cookie_name(request), "")
-        until = cookie.partition(".")[0]
-        if not (until.isdecimal() and len(until) < 12 and self.clock() < int(until)):
+    async def _of_login(self, request: Request) -> User | None:
+        if self.login is None:
             return None
-        return next((user for token, user in self.tokens.items() if _same(cookie, _signed(token, until))), None)
+        try:
+            answer: object = await run_in_threadpool(self.login, request)
+            if inspect.isawaitable(answer):
+                answer = await answer
+            if answer is None or isinstance(answer, User):
+                return answer
+            raise ConfigError(f"login= returned a {type(answer).__name__}; return a bothends.web.User, or None to deny access")
+        except HTTPException:
+            raise
+        except Exception as error:  # do not show its text to an unauthenticated user
+            raise RuntimeError("the function given as login= has failed") from error
+
+    def new_cookie(self, token: str) -> str | None:
+        """Returns the cookie of a new session, or None if the token is wrong."""
+        return None if self._owner(token) is None else self._signed(token, int(self.clock()) + SESSION_S, secrets.token_hex(16))
+
+    def session_of(self, request: Request) -> DashboardSession | None:
+        match = _COOKIE.fullmatch(cookie := request.cookies.get(cookie_name(request), ""))
+        if match is None or self.clock() >= (expires_s := int(match[1])):
+            return None
+        for token, user in self.tokens.items():
+            if _same(cookie, self._signed(token, expires_s, match[2])):
+                return DashboardSession(match[2], user, expires_s, is_shared=not self.by_link)
+        return None
+
+    def _signed(self, token: str, expires_s: int, id_: str) -> str:
+        text = f"bothends session {expires_s} {id_} {' '.join(sorted(self.services))}"
+        return f"{expires_s}.{id_}.{hmac.new(token.encode(), text.encode(), 'sha256').hexdigest()}"
 
     def _owner(self, candidate: str) -> User | None:
         return next((user for token, user in self.tokens.items() if _same(candidate, token)), None)
@@ -114,10 +155,6 @@ def is_same_origin(request: Request, *, api: bool) -> bool:
     if (origin := request.headers.get("origin")) is not None:
         return origin.partition("://")[2] == (request.headers.get("host") or None)
     return api
-
-
-def _signed(token: str, until: str) -> str:
-    return f"{until}.{hmac.new(token.encode(), f'bothends session {until}'.encode(), 'sha256').hexdigest()}"
 
 
 def _same(left: str, right: str) -> bool:

@@ -122,6 +122,11 @@ class DashboardBackend:
             menu = self._menu = numbers, find_unused_pages(console, numbers)
         return menu[1]
 
+    def last_unreachable(self) -> list[str]:
+        """Returns the services whose databases the last reading of the status could not read. Does not start a reading."""
+        read = self._read
+        return [] if read is None else [outbox["name"] for outbox in read[2]["outboxes"] if "error" in outbox]
+
     def changed(self) -> None:
         self._changes += 1
 

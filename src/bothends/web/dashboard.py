@@ -29,6 +29,7 @@ from bothends.web.acts import OperatorActionResult
 from bothends.web.backend import DashboardBackend, DashboardRequestContext
 from bothends.web.lost_events import ResendTooLarge
 from bothends.web.routes import ROUTES, DashboardRoute, document
+from bothends.web.sign_outs import SignOuts
 
 _log = logs.get("web")
 _HEADERS = {
@@ -61,6 +62,7 @@ class Dashboard:
     def __init__(self, backend: DashboardBackend, access: DashboardAuthenticator) -> None:
         self.backend = backend
         self.access = access
+        self._sign_outs = SignOuts(backend)
         table: list[tuple[str, list[str], Endpoint]] = [
             ("/livez", ["GET"], _alive),
             ("/static/{name}", ["GET"], _static),
@@ -86,12 +88,7 @@ class Dashboard:
         return response
 
     async def _user(self, request: Request) -> User:
-        try:
-            user = await self.access.user(request)
-        except HTTPException:
-            raise
-        except Exception as error:  # do not show its text to an unauthenticated user
-            raise RuntimeError("the function given as login= has failed") from error
+        user = await self.access.user(request, self._sign_outs.has)
         if user is None:
             raise HTTPException(401, "you are not signed in; send a token: `Authorization: Bearer TOKEN`")
         request.scope["bothends.user"] = user
@@ -156,7 +153,7 @@ class Dashboard:
                 "said": "",
                 "here": quote(_path(request)) + (f"?{query}" if query else ""),
                 "csrf_field": Markup('<input type="hidden" name="{}" value="{}">').format(_CSRF, token) if token else "",
-                "has_session": self.access.of_session(request) is not None,
+                "has_session": self.access.session_of(request) is not None,
                 **values,
             },
         )
@@ -195,13 +192,24 @@ class Dashboard:
             _check_origin(request, api=False)
         values = await inputs.values_of(request, api=False) if request.method == "POST" or self.access.by_link else {}
         then = "/" + values.get("then", "").lstrip("/")  # never another host: the redirect quotes backslashes and tabs
-        if (session := self.access.session(values.get("token", "").strip())) is None:
+        if (session := self.access.new_cookie(values.get("token", "").strip())) is None:
             return self._login_page(request, wrong="token" in values, then=then)
         return _redirect(request, then, cookie_name(request), session, SESSION_S)
 
     async def _sign_out(self, request: Request) -> Response:
-        await self._user(request)
+        # The signature is enough here, so that a sign-out can be repeated, and needs no database to remove the cookie.
+        if (session := self.access.session_of(request)) is None:
+            await self._user(request)
         _check_origin(request, api=False)
+        try:
+            if session is not None:
+                await self._sign_outs.add(session, self.access.clock())
+        except Exception as error:
+            code, text = _status_and_message(error)
+            what = f"this browser is signed out, but the session has not ended: {what_and_fix(text)[0]}"
+            fix = f"a copy of its cookie may work for up to {SESSION_S // 3600} hours, unless your token is replaced"
+            page = self._html(request, "error", code, number=code, what=what, fix=fix, has_session=False)
+            return _with_cookie(page, request, cookie_name(request), "", 0)
         return _redirect(request, "/", cookie_name(request), "", 0)
 
     async def _unknown(self, request: Request) -> Response:
@@ -268,7 +276,10 @@ def _json(data: object, code: int = 200) -> Response:
 
 
 def _redirect(request: Request, page: str, cookie: str, value: str, seconds: int) -> Response:
-    response = RedirectResponse(_root(request) + page, 303)
+    return _with_cookie(RedirectResponse(_root(request) + page, 303), request, cookie, value, seconds)
+
+
+def _with_cookie(response: Response, request: Request, cookie: str, value: str, seconds: int) -> Response:
     secure = request.scope.get("scheme") == "https" or request.headers.get("origin", "").startswith("https:")
     response.set_cookie(cookie, value, seconds, path=_root(request) or "/", secure=secure, httponly=True, samesite="lax")
     return response

@@ -17,7 +17,7 @@ from starlette.types import Message
 from bothends.admin.console import AdminSession
 from bothends.endpoints.calls import ReplayableResponse
 from bothends.service.application import LoadedApplication
-from bothends.web.access import DashboardAuthenticator, User
+from bothends.web.access import DashboardAuthenticator, SignOutCheck, User
 from bothends.web.backend import BUSY, QUERY_S, THREADS, DashboardBackend
 from bothends.web.dashboard import Dashboard
 
@@ -74,7 +74,7 @@ class SyncDashboardAdapter:
 class _PreauthenticatedAccess(DashboardAuthenticator):
     """Accepts the user whom the surrounding web framework has authenticated."""
 
-    async def user(self, request: Request) -> User | None:
+    async def user(self, request: Request, is_signed_out: SignOutCheck) -> User | None:
         user: User = request.scope["bothends.user"]
         return user
 

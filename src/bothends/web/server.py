@@ -33,7 +33,9 @@ def serve(app: LoadedApplication, host: str, port: int, ready: Callable[[str, st
     tokens = tokens_of(app.settings[app.services[0].name].web_tokens)
     token = secrets.token_urlsafe(24)
     access = (
-        DashboardAuthenticator(tokens) if tokens else DashboardAuthenticator({token: User(os_user(), "operator")}, by_link=True)
+        DashboardAuthenticator(tokens, services=[service.name for service in app.services])
+        if tokens
+        else DashboardAuthenticator({token: User(os_user(), "operator")}, by_link=True)
     )
     with _listen(host, port, anywhere=bool(tokens)) as listener, closing(DashboardBackend(lambda: app)) as backend:
         server = uvicorn.Server(

@@ -58,7 +58,7 @@ def errors(url: str) -> Iterator[None]:
                 blame=Blame.BROKER,
                 reason="denied",
             ) from error
-        raise PublishError(f"{mask(url)}: {error}", blame=Blame.BROKER, reason="unavailable") from error
+        raise PublishError(f"{mask(url)}: {detail}", blame=Blame.BROKER, reason="unavailable") from error
 
 
 def fields_of(answer: list[Any]) -> dict[bytes, Any]:

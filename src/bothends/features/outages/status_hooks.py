@@ -7,9 +7,11 @@ from bothends.stores.troubles import HealthProblem
 from bothends.telemetry.metrics import Series
 
 
-def describe_outage(outage: OutageStatus) -> str:
-    """Describes an outage in one sentence: which handler waits for which system, and for how long."""
-    for_values = f" (for {', '.join(map(repr, outage['values']))})" if outage["values"] else ""
+def describe_outage(outage: OutageStatus, *, with_values: bool = False) -> str:
+    """Describes an outage in one sentence: which handler waits for which system, and for how long. The values of ``by`` come
+    from messages, so they are only named ``with_values``."""
+    values = ", ".join(map(repr, outage["values"])) if with_values else "some values of by="
+    for_values = f" (for {values})" if outage["values"] else ""
     began = f"{outage['name']}{for_values} has waited {outage['age_s']:,.0f} s for {outage['system']!r}"
     if outage["state"] == "resuming":
         return f"{began}, which is responding again; the waiting messages are released gradually"

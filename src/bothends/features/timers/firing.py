@@ -15,10 +15,10 @@ from bothends.stores import Store
 from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.common.leases import RelayLeaseRenewalResult
 from bothends.stores.contract import TimerSteps
-from bothends.stores.faults import fault_of, is_refusal, sqlstate_of
+from bothends.stores.faults import fault_of, is_refusal
 from bothends.stores.steps import StepFunctionRunner, run
 from bothends.stores.timers.timer_rows import BATCH_MAX, EVER_S
-from bothends.stores.troubles import OUTBOX, ServerErrorHealthReporter, safe_error_text
+from bothends.stores.troubles import OUTBOX, ServerErrorHealthReporter, safe_database_error_text
 from bothends.telemetry import logs
 
 SWEEP_S = 10.0
@@ -105,7 +105,7 @@ class DueTimerOutboxWriter:
                 raise
             _log.warning(
                 "timers_not_fired",
-                error=_describe(error),
+                error=safe_database_error_text(error),
                 effect=f"due timers wait, and are tried again in {SWEEP_S:.0f} s",
                 do="give this role the privileges that `bothends schema sql --grants relay=ROLE` prints",
             )
@@ -129,12 +129,12 @@ class DueTimerOutboxWriter:
             except Exception as error:
                 if not is_refusal(error):
                     raise
-                run(self._steps.postpone(timer, _describe(error), RETRY_S))
+                run(self._steps.postpone(timer, safe_database_error_text(error), RETRY_S))
                 _log.warning(
                     "timer_refused",
                     source=timer.source,
                     timer=timer.name,
-                    error=_describe(error),
+                    error=safe_database_error_text(error),
                     effect=f"it is tried again in {RETRY_S:.0f} s; other timers fire meanwhile",
                 )
         return fired
@@ -160,12 +160,6 @@ class RelayTimerFiringHook(RelaySchedulerHook):
     def note_renewal(self, look_back_s: float, result: RelayLeaseRenewalResult) -> None:
         """Updates the schedule with the next timer that the renewal of the relay's lease has found."""
         self._firing.schedule.record_probe(time.monotonic(), look_back_s, result.timer_in_s)
-
-
-def _describe(error: Exception) -> str:
-    """Describes a database error for the log, without the database's own text, which may quote the row."""
-    code = sqlstate_of(error)
-    return safe_error_text(error) if code is None else f"{safe_error_text(error)} (SQLSTATE {code})"
 
 
 class DebeziumTimerLoop:

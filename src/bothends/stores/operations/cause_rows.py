@@ -67,6 +67,8 @@ class OpenDeadLetterCause(NamedTuple):
     on_hold: bool
     reason: str
     error: str
+    example: int
+    """The number of the oldest dead letter."""
 
 
 class DeadLetterTotals(NamedTuple):
@@ -152,7 +154,7 @@ def of_consumer(admin: AdminSteps, consumer: int, limit: int) -> Steps[tuple[Dea
     """Returns the totals of a consumer's open dead letters, and its ``limit`` newest causes."""
     result = yield admin.sql(
         f"select {of_task('headers', 'd')}, d.type, "
-        """n.fingerprint, letters, {age:d.at}, quiet, d.reason, d.error, sum(letters) over (),
+        """n.fingerprint, letters, {age:d.at}, quiet, d.reason, d.error, d.id, sum(letters) over (),
                sum(letters * quiet) over (), count(*) over (), sum(quiet) over (),
                max(case when quiet = 0 then {age:d.at} end) over ()
            from (select k.fingerprint, sum(k.letters) as letters,
@@ -168,11 +170,17 @@ def of_consumer(admin: AdminSteps, consumer: int, limit: int) -> Steps[tuple[Dea
     )
     if not result.rows:
         return DeadLetterTotals(), []
-    dead, on_hold, kinds, kinds_on_hold, oldest_age_s = result.rows[0][8:]
+    dead, on_hold, kinds, kinds_on_hold, oldest_age_s = result.rows[0][9:]
     return DeadLetterTotals(int(dead), int(on_hold), kinds, int(kinds_on_hold), oldest_age_s), [
-        OpenDeadLetterCause(name_in(type_, headers), type_, fingerprint, int(letters), age_s, bool(quiet), reason, error)
-        for headers, type_, fingerprint, letters, age_s, quiet, reason, error, *_ in result.rows
+        OpenDeadLetterCause(name_in(type_, headers), type_, fingerprint, int(letters), age_s, bool(quiet), reason, error, id_)
+        for headers, type_, fingerprint, letters, age_s, quiet, reason, error, id_, *_ in result.rows
     ]
+
+
+def histories(admin: AdminSteps, ids: Sequence[int]) -> Steps[dict[int, str]]:
+    """Returns the failure histories of the dead letters with these numbers."""
+    result = yield admin.sql("select id, history from {s}.dead_letters where id {any:ids}", ids=admin.values(ids))
+    return {id_: history for id_, history in result.rows}
 
 
 def unix_now(admin: AdminSteps) -> Steps[float]:

@@ -41,10 +41,16 @@ class FailedMessage(NamedTuple):
     name: str
     """The task's name, or the event type."""
     error: str
-    cause: str
-    """The error's fingerprint, or the name of its class if a worker of an earlier release stored it."""
+    fingerprint: str | None
+    """None if a worker of an earlier release stored the error."""
     age_s: float
     """The seconds since its first failure, or since its redrive."""
+    source: str
+    id: str
+
+    @property
+    def cause(self) -> str:
+        return self.fingerprint or self.error.partition(":")[0]
 
 
 class WaitQueueHead(NamedTuple):
@@ -101,17 +107,32 @@ def failed_behind_limits(admin: AdminSteps, consumer: int) -> Steps[list[FailedM
 def _columns_of_failure(admin: AdminSteps) -> str:
     """Returns SQL for the arguments of ``_failed_message``."""
     return (
-        f"type, {of_task('headers')}, error, {{age:parked_at}}, substr(history, 1, {HISTORY_START}), {{unix}}, "
+        f"p.source, p.id, type, {of_task('headers')}, error, {{age:parked_at}}, substr(history, 1, {HISTORY_START}), {{unix}}, "
         f"{history_end(admin)}"
     )
 
 
 def _failed_message(
-    type_: str, headers: bytes | None, error: str, parked_s: float, history: str, now_s: float, end: bytes
+    source: str,
+    id_: str,
+    type_: str,
+    headers: bytes | None,
+    error: str,
+    parked_s: float,
+    history: str,
+    now_s: float,
+    end: bytes,
 ) -> FailedMessage:
     # A message may have been parked long before its first attempt, in a wait queue or behind another message.
     age_s = max(0.0, min(parked_s, now_s - (first_failure_s(history) or 0.0)))
-    return FailedMessage(name_in(type_, headers), error, cause_in(end).fingerprint or error.partition(":")[0], age_s)
+    return FailedMessage(name_in(type_, headers), error, cause_in(end).fingerprint, age_s, source, id_)
+
+
+def history_of(admin: AdminSteps, consumer: int, message: FailedMessage) -> Steps[str]:
+    """Returns a message's failure history, which is empty if the message has left meanwhile."""
+    query = "select history from {s}.parked where consumer = :consumer and id = :id and source = :source limit 1"
+    result = yield admin.sql(query, consumer=consumer, id=message.id, source=message.source)
+    return str(result.rows[0][0]) if result.rows else "[]"
 
 
 def wait_queue_heads(admin: AdminSteps, consumer: int) -> Steps[list[WaitQueueHead]]:

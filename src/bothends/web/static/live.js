@@ -20,7 +20,7 @@ function show() {
 }
 
 function warn(which) {
-  for (const id of ["ended", "away"]) document.getElementById(id).hidden = id !== which;
+  for (const id of ["ended", "away", "unavailable"]) document.getElementById(id).hidden = id !== which;
   live.classList.toggle("stale", which !== null);
   show();
 }
@@ -47,9 +47,12 @@ live.addEventListener("htmx:beforeRequest", (event) => {
 live.addEventListener("htmx:beforeOnLoad", (event) => {
   const { status, responseText } = event.detail.xhr;
   // The host application may answer with its own login page. The answer is parsed, since a minifier may have rewritten it.
-  const answer = status === 200 ? new DOMParser().parseFromString(responseText, "text/html") : null;
-  ended = status === 401 || status === 403 || (answer !== null && answer.getElementById("live") === null);
-  warn(ended ? "ended" : status === 200 ? null : "away");
+  const answer = new DOMParser().parseFromString(responseText, "text/html");
+  ended = status === 401 || status === 403 || (status === 200 && answer.getElementById("live") === null);
+  // The dashboard's own error page says what is unavailable, such as the database. A proxy's page does not.
+  const reason = status === 503 ? answer.getElementById("reason")?.textContent : null;
+  if (reason) document.querySelector("#unavailable b").textContent = reason;
+  warn(ended ? "ended" : status === 200 ? null : reason ? "unavailable" : "away");
   if (status !== 200 || ended || paused || pressed || inUse()) event.preventDefault();
   else extendMenu(answer);
 });
