@@ -22,7 +22,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.brokers.log.log import LEASE_S
 from bothends.brokers.redis import RedisBroker, RedisRecordLog
-from bothends.brokers.redis.client import ANSWER_S
+from bothends.brokers.redis.client import ANSWER_S, errors
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.message import RecordPosition
 from bothends.stores import open_store
@@ -328,3 +328,10 @@ def test_keys_of_another_program_are_named_and_left_alone(server: Server, broker
     publisher.abandon()
     broker.delete_topic("orders")
     assert server.client.get("orders:1") == b"brie"
+
+
+def test_an_error_does_not_quote_the_record_that_was_refused(redis_url: str, topic_prefix: str) -> None:
+    with redis.Redis.from_url(redis_url) as client, pytest.raises(PublishError, match="Invalid stream ID") as caught:
+        with errors(redis_url), client.pipeline() as pipe:
+            pipe.execute_command("XADD", topic_prefix, "no id", "key", "eve").execute()
+    assert "XADD" not in str(caught.value)

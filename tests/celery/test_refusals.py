@@ -65,6 +65,31 @@ def test_invalid_calls_are_dead_letters_and_calls_for_a_queue_that_cannot_be_dec
     assert list(map(first_argument, take(project, "default", 1))) == ["never expires"]
 
 
+def test_health_does_not_quote_a_call_that_cannot_be_encoded(on_rabbitmq):
+    project = on_rabbitmq
+    project.settings("from bothends.celery import dispatching\ndispatching._REFUSALS_MAX = 1_000")
+    project.migrate()
+    project.script('import uuid\nnote.apply_async(["header"], headers={"customer": uuid.UUID(int=0xC0FFEE)})')
+    project.relay("run")
+    project.until(lambda: project.calls() == ["held"])
+    health = project.manage("bothends", "health", status=1)
+    assert ("it cannot be encoded" in health, "c0ffee" in health) == (True, False)
+
+
+def test_health_does_not_quote_a_call_that_the_database_refuses(on_redis):
+    project = on_redis
+    project.migrate()
+    project.script("""
+        from django.db import connection
+        connection.cursor().execute("alter table bothends.celery_calls add check (false)")
+        note.apply_async(["a"], task_id="eve-example")
+    """)
+    project.relay("run")
+    project.until(lambda: "CheckViolation" in project.manage("bothends", "status", "--json"))
+    health = project.manage("bothends", "health", status=1)
+    assert ("CheckViolation (SQLSTATE 23514)" in health, "eve-example" in health) == (True, False)
+
+
 def test_a_redrive_arrives_as_the_original_did_or_with_edited_arguments(project):
     slow = use_topic_exchange(project)
     project.tasks(FRAGILE)

@@ -7,6 +7,8 @@ from bothends.core.begun import failed_runs
 from bothends.core.display import users_line
 
 _CLASS = re.compile(r"\w{1,100}(?=:|$| \(caused by )")
+_STACK = re.compile(r"(?:\A.*|exception(?: occurred)?:\n\nTraceback \(most recent call last\):)\n((?:  .*\n)++)")
+"""The frames of one exception in a traceback's chain. They end before its text, which may have lines that look like frames."""
 
 
 class ErrorOrigin(NamedTuple):
@@ -23,8 +25,8 @@ def origin_of(error: str, history: str) -> ErrorOrigin:
     """
     try:
         last_run = failed_runs(history)[-1]
-        named, trace = _CLASS.match(last_run["error"]), last_run["traceback"]
-        return ErrorOrigin(named[0], users_line(trace)) if named and error.startswith(named[0]) else ErrorOrigin()
+        named, frames = _CLASS.match(last_run["error"]), "".join(_STACK.findall(last_run["traceback"]))
+        return ErrorOrigin(named[0], users_line(frames)) if named and error.startswith(named[0]) else ErrorOrigin()
     except ValueError, LookupError, TypeError, AttributeError:  # no run, no traceback, or a row that was edited by hand
         return ErrorOrigin()
 

@@ -83,7 +83,7 @@ def _store(session: DashboardSession, console: AdminSession) -> None:
             _log.error("sign_out_not_stored", service=service.name, error=error, effect="a copy of the cookie may stay valid")
             failed.append(service.name)
     if failed:
-        raise HTTPException(503, f"the database of {', '.join(failed)} is not responding, or is read-only")
+        raise HTTPException(503, f"the dashboard cannot write to the database of {', '.join(failed)}")
 
 
 def _one_for_each_database(console: AdminSession) -> Sequence[Service]:
