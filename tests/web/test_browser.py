@@ -313,6 +313,14 @@ def test_without_its_database_a_page_says_so_and_a_sign_out_does_not_claim_succe
         expect(page.get_by_label("Token")).to_be_visible()
 
 
+def test_the_overview_shows_the_error_that_a_finding_leaves_out(shop):
+    query = "update {s}.parked set reason = 'handler_error', attempts = 1, error = :error, parked_at = {ago:s} where id = 'p2'"
+    shop.shelf.sql(query, error=f"KeyError: {'x' * 300}", s=3_600)
+    with browsing(shop) as page:
+        expect(page.locator(".item", has_text="keeps failing")).to_contain_text("KeyError: xxx")
+        look(page)
+
+
 def test_an_outage_is_shown_and_can_be_tried_now(shop):
     shelf = shop.shelf
     number = shelf.consumer()

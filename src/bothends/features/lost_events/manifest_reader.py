@@ -281,8 +281,7 @@ class EventManifestReader:
         _log.warning("manifest_unreadable", consumer=name, topic=topic, offset=offset, error=why, effect="it is skipped")
         warning = HealthProblem(
             "manifest_unreadable",
-            f"the record {topic}:{partition}:{offset} is not a valid manifest, and was skipped",
-            "see `manifest_unreadable` in a worker's log, and find out which program writes to that topic; "
-            "events that only this record lists are not verified",
+            f"the record {topic}:{partition}:{offset} is not a valid manifest, and was skipped: {why}",
+            "find out which program writes to that topic; events that only this record lists are not verified",
         )
         yield from warnings.note(self._store.admin, name, warning, _REFUSED_S)
