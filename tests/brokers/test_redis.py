@@ -331,7 +331,8 @@ def test_keys_of_another_program_are_named_and_left_alone(server: Server, broker
 
 
 def test_an_error_does_not_quote_the_record_that_was_refused(redis_url: str, topic_prefix: str) -> None:
-    with redis.Redis.from_url(redis_url) as client, pytest.raises(PublishError, match="Invalid stream ID") as caught:
-        with errors(redis_url), client.pipeline() as pipe:
-            pipe.execute_command("XADD", topic_prefix, "no id", "key", "eve").execute()
+    with redis.Redis.from_url(redis_url) as client, client.pipeline() as pipe:
+        pipe.execute_command("XADD", topic_prefix, "no id", "key", "eve")
+        with pytest.raises(PublishError, match="Invalid stream ID") as caught, errors(redis_url):
+            pipe.execute()
     assert "XADD" not in str(caught.value)
