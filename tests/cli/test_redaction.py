@@ -2,6 +2,7 @@
 
 import logging
 import sys
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -95,3 +96,40 @@ def test_nothing_shows_it_and_an_edit_keeps_it(
         assert len(h.settle().dead) == 5, shown[-1]
     assert [text for text in shown if "lovelace" in text or "[redacted" not in text] == []
     assert sys.modules["shop"].sent == [SECRET]
+
+
+HIDING_CLASSES = """
+from dataclasses import dataclass, field
+from pydantic import BaseModel, SecretStr
+from bothends import Permanent, Service, event
+
+@event("signed_up", topic="users")
+class SignedUp(BaseModel):
+    user: str
+    password: SecretStr
+
+@event("reminded", topic="users")
+@dataclass
+class Reminded:  # has no handler here
+    user: str
+    link: str = field(repr=False)
+
+users = Service("users")
+
+@users.consumer("welcome").handle(SignedUp)
+def welcome(signed_up):
+    raise Permanent("no mailbox")
+"""
+
+
+def test_a_field_that_its_class_hides_is_hidden_without_a_rule(bothends: Cli, project: Path) -> None:
+    (project / "shop.py").write_text(HIDING_CLASSES)
+    [users] = load("shop").services
+    with Harness(users, database=f"sqlite:///{project}/shop.db") as h:
+        with h.session() as session, session.begin():
+            users.outbox.add(session, {"user": "ada", "password": SECRET}, type="signed_up", topic="users")
+            later = users.outbox.add(session, sys.modules["shop"].Reminded("ada", SECRET), delay=timedelta(days=1))
+        assert len(h.settle().dead) == 1
+        for shown in (bothends("dead", "show", "1"), bothends("scheduled", "show", later)):
+            assert SECRET not in shown
+            assert '"user": "ada"' in shown

@@ -133,3 +133,22 @@ def test_an_edit_cannot_move_a_hidden_argument_to_a_parameter_that_is_shown():
     for edited in (task_call("[redacted 1]", "", arg_names=names), task_call("Ada", "[redacted 1]", arg_names=names[::-1])):
         with pytest.raises(ConfigError, match="is not a placeholder for a value"):
             redactor.restored(call, edited)
+
+
+CALL = {"task": "log_in", "args": ["ada", "s3cret"], "kwargs": {}, "arg_names": ["user", "password"]}
+
+
+def test_a_call_hides_the_names_that_it_lists_without_any_rule() -> None:
+    body = json.dumps(CALL | {"bothends_hidden": ["password"]}).encode()
+    assert json.loads(NO_RULES.shown({"body": body})["body"])["args"] == ["ada", HIDDEN]
+    editable = NO_RULES.editable(body)
+    assert NO_RULES.restored(body, editable.replace(b"ada", b"eve")) == body.replace(b"ada", b"eve")
+    with pytest.raises(ConfigError, match="leave it unchanged"):
+        NO_RULES.restored(body, editable.replace(b'["password"]', b"[]"))
+    with pytest.raises(ConfigError):  # as when `keys replace` gets a body that was copied from `dead show`
+        NO_RULES.restored(b"", NO_RULES.body(body))
+
+
+@pytest.mark.parametrize("names", ["password", [1], [f"name{n}" for n in range(101)]])
+def test_a_call_with_an_unusable_list_hides_all_arguments(names: object) -> None:
+    assert json.loads(NO_RULES.body(json.dumps(CALL | {"bothends_hidden": names}).encode()))["args"] == [HIDDEN, HIDDEN]

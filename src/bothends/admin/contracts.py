@@ -11,10 +11,10 @@ from urllib.parse import quote
 
 from bothends.admin.console import AdminSession
 from bothends.admin.left_behind import describe_owed, read_all
-from bothends.admin.topics import find_events_in_source_files, modules_of
+from bothends.admin.topics import find_events_in_source_files
 from bothends.base.codecs.confluent import format_of, subject_of
 from bothends.base.codecs.schemas import json_schema
-from bothends.base.events import EventType, find_event_type, topic_of
+from bothends.base.events import EventType, topic_of
 from bothends.base.registry import ConfluentRegistryClient
 from bothends.base.system.lazy_imports import resolve_lazy_imports
 from bothends.base.versions import chain, check_upcasters
@@ -23,6 +23,7 @@ from bothends.errors import ConfigError
 from bothends.service import Service
 from bothends.service.application import LoadedApplication
 from bothends.service.jobs import JobRun
+from bothends.service.modules import events_in, modules_of
 
 _DIALECT = "https://json-schema.org/draft/2020-12/schema"
 
@@ -148,20 +149,13 @@ def _declared(service: Service) -> list[EventType]:
     ]
     for event in events + [consumer.saga.state for consumer in service.consumers.values() if consumer.saga is not None]:
         check_upcasters(event)
-    events += [event for module in modules + imported for event in _events_in(module)]
+    events += [event for module in modules + imported for event in events_in(module)]
     files = {module.__name__: file for module in modules if (file := getattr(module, "__file__", None))}
     if missing := find_events_in_source_files(files).keys() - {event.type for event in events}:
-        events += [event for module in list(sys.modules.values()) for event in _events_in(module) if event.type in missing]
+        events += [event for module in list(sys.modules.values()) for event in events_in(module) if event.type in missing]
     if missing := missing - {event.type for event in events}:
         raise ConfigError(
             f"service {service.name} does not import the class of {', '.join(sorted(missing))}; list its module in "
             "Service(..., include=[...])"
         )
     return [version for event in events if event.cls is not JobRun for version in chain(event, "up") + chain(event, "down")]
-
-
-def _events_in(module: ModuleType) -> Iterator[EventType]:
-    for value in list(getattr(module, "__dict__", {}).values()):
-        # ``isinstance`` would evaluate lazy proxies.
-        if issubclass(type(value), type) and (event := find_event_type(value)) is not None:
-            yield event

@@ -10,6 +10,7 @@ from bothends.base.codecs.requests import FAILED, REPLY_TO, EncodedReply, Failur
 from bothends.core.begun import failed_runs
 from bothends.core.display import as_text, shown
 from bothends.core.open_calls import needs_decision
+from bothends.core.redaction import NO_RULES
 from bothends.engine.repairs.dead_letters import DeadLetterFilter, hex_of, letter_of, no_such_letter, selection_of, split_mark
 from bothends.message import Record
 from bothends.service.requests.reply_rows import is_over
@@ -68,7 +69,7 @@ def show(admin: AdminSteps, letter_id: int) -> Steps[dict[str, Any]]:
     late_outcome = (yield from _describe_late_request(admin, letter)) if is_overdue else None
     return {
         **letter.as_json(),
-        "body": _text(body),
+        "body": _text(body and NO_RULES.body(bytes(body))),  # once it is cut or encoded, what it hides cannot be found
         "body_cut": len(body or b"") > TEXT_MAX,
         "headers": [[name, _text(value)] for name, value in headers],
         "ended": f"{changed_at}: {late_outcome}" if late_outcome else _ended(letter, changed_at),

@@ -18,6 +18,7 @@ from bothends.engine.repairs.topic_records import newest as newest_records
 from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.service import Service
 from bothends.service.jobs import JobRun
+from bothends.service.modules import modules_of
 from bothends.stores.operations.outbox_counts import count_by_topic
 
 _EVENTS_MAX, _FILES_MAX, _SIZE_MAX = 10_000, 2_000, 1_000_000
@@ -233,20 +234,6 @@ def known_events(service: Service) -> list[EventType]:
 
 def _joined(before: str | None, more: str) -> str:
     return more if before is None else before if more in before else f"{before}, {more}"[:200]
-
-
-def modules_of(service: Service) -> set[str]:
-    """Returns the modules that hold the service, those that it includes, and those of its handlers."""
-    names = set(service.include)
-    names.update(h.function.__module__ for c in service.consumers.values() if not c.built_in for h in c.handlers.values())
-    names.update(h.function.__module__ for c in service.consumers.values() for h in c.on_dead_handlers.values())
-    names.update(
-        name
-        for name, module in list(sys.modules.items())
-        if any(value is service for value in list(getattr(module, "__dict__", {}).values()))
-    )
-    # Django's app holds the service too. With it, each start of a worker would search all of bothends for events.
-    return {name for name in names if not name.startswith(("bothends.django.", "bothends.celery."))}
 
 
 def _events(names: Iterable[str]) -> list[EventType]:

@@ -26,11 +26,13 @@ from bothends.celery.calls import (
     record_received,
 )
 from bothends.celery.database import CeleryDatabase
+from bothends.celery.hidden_arguments import HIDDEN_HEADER, hidden_names
 from bothends.celery.routes import destination_of
 from bothends.core.consuming import class_path, fingerprint_of_reason, history_with
 from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import TRACEBACK_MAX, describe_error, plain
 from bothends.core.message_names import CELERY_CALL_HEADER, CELERY_TASK_TYPE, cause_of_subtype, task_from
+from bothends.core.redaction import HIDDEN_FIELD
 from bothends.core.signatures import signature_of
 from bothends.core.times import rfc3339
 from bothends.stores.celery_calls import rows
@@ -164,8 +166,9 @@ def _dead_letter_of(
 ) -> ParkedOrDeadMessage:
     (content_type, body), id, now_s = content, uuid7(), time.time()
     hide: Callable[[str], str] = str
-    if redactor := database.service.redactor:  # an error often quotes the arguments, which it can only find in JSON
-        hide = redactor.quoting(_as_json(call, body), ())
+    if database.service.redactor or HIDDEN_FIELD in call:
+        as_json = _as_json(call, body)  # an error often quotes the arguments, which a redactor can only find in JSON
+        hide = database.service.redactor.for_body(as_json).quoting(as_json, ())
     reason = _REASONS.get(type(error), "handler_error")
     text = describe_error(error, hide)
     cause = " ".join([row.task, class_path(error), *list(dict.fromkeys(_FUNCTION.findall(trace)))[-5:]])
@@ -214,7 +217,7 @@ def _call_of(app: Any, message: Any) -> dict[str, Any]:
     args, kwargs, canvas = payload
     for signature in canvas.get("chain") or ():
         signature["options"].pop("chord", None)
-    standard = {*app.amqp.as_task_v2("", "").headers, "compression"}
+    standard = {*app.amqp.as_task_v2("", "").headers, "compression", HIDDEN_HEADER}
     hard_limit_s, soft_limit_s = fields.get("timelimit") or (None, None)
     delivery = message.delivery_info
     options = {
@@ -235,7 +238,9 @@ def _call_of(app: Any, message: Any) -> dict[str, Any]:
     else:
         options["queue"] = delivery["routing_key"]
     names = _parameter_names(app.tasks.get(fields["task"]), args)
-    return {"task": fields["task"], "args": list(args), "kwargs": kwargs, "arg_names": names, "options": options}
+    call = {"task": fields["task"], "args": list(args), "kwargs": kwargs, "arg_names": names, "options": options}
+    hidden = hidden_names(app, fields, call)
+    return call | {HIDDEN_FIELD: hidden} if hidden else call
 
 
 def _parameter_names(task: Any, args: list[Any]) -> list[str]:

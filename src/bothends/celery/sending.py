@@ -18,6 +18,7 @@ from bothends.base.config.urls import mask
 from bothends.base.contexts import refuse_in_replayable
 from bothends.celery.calls import CALL_HEADER, PUBLISH_HEADER, RecordingProducer, StoredCeleryCall, publish_arguments
 from bothends.celery.database import CeleryDatabase, is_database_error
+from bothends.celery.hidden_arguments import HIDDEN_HEADER, hidden_header
 from bothends.celery.overrides import advice_after_commit
 from bothends.celery.results import defer_subscriptions, reply_queue_of
 from bothends.celery.transactions import CallerTransactions
@@ -84,6 +85,11 @@ class CeleryCallSender:
         is_active = self.is_active()
         if outbox and (bypasses or not is_active):
             self._log_bypass(name, elsewhere, is_active)
+        if is_active and "argsrepr" in message.headers:  # protocol 1 has none
+            headers = options.get("headers") or {}
+            earlier = running.request if is_retry else None
+            hidden = hidden_header(self.app, message.headers | headers, *message.body[:2], earlier)
+            options["headers"] = headers | {HIDDEN_HEADER: hidden}
         reply_queue = reply_queue_of(self.app, message)
         with switched_on(_IS_SENDING):
             if not is_active or (bypasses and (ends_by_raising or not IS_FOR_COMMIT.get())):

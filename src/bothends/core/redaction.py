@@ -1,6 +1,7 @@
 """Hides personal data in bodies, headers and texts before they are shown, by the rules of ``Service(redact=...)``.
 
 A JSON body is changed in place, so that its layout and its exact numbers stay. A body that cannot be searched is hidden whole.
+The call of a task can name further fields to hide, so that they stay hidden in a process that does not know the task.
 """
 
 from __future__ import annotations
@@ -19,6 +20,11 @@ type Rule = str | re.Pattern[str] | Callable[[str, str], str]
 HIDDEN = "[redacted]"
 VERSION_HEADER = "bothends-version-"
 """The prefix of each header that carries the body of a newer version of the event."""
+HIDDEN_FIELD = "bothends_hidden"
+"""The field in which a task's call lists names to hide in it. It can be found in the bytes of every serializer."""
+_HIDDEN_FIELD_BYTES = HIDDEN_FIELD.encode()
+_OWN_NAMES_MAX = 100
+"""The most names in ``HIDDEN_FIELD``. With more, all arguments are hidden."""
 BODY_MAX = 1_000_000
 """Bytes of the largest body that is shown."""
 SEARCHED_MAX = 20_000
@@ -66,6 +72,11 @@ class Redactor:
     def __bool__(self) -> bool:
         return bool(self._rules)
 
+    def for_body(self, body: bytes | None) -> Redactor:
+        """Returns a redactor that also has the names which ``body`` lists in ``HIDDEN_FIELD``."""
+        names = _names_listed_in(body or b"")
+        return Redactor([*self._rules, *names]) if names else self
+
     def text(self, text: str, path: Sequence[str] = ()) -> str:
         """Redacts a free text, or the value at ``path``. If a function fails, the text is hidden whole."""
         if self and sum(map(len, path)) > _PATH_MAX:
@@ -96,7 +107,7 @@ class Redactor:
         return HIDDEN if self._names else shown
 
     def body(self, body: bytes) -> bytes:
-        return self._rewritten(body, lambda _, shown: shown)
+        return self.for_body(body)._rewritten(body, lambda _, shown: shown)
 
     def headers(self, headers: Iterable[Sequence[Any]]) -> list[list[Any]]:
         """Redacts message headers, given as pairs of a name and a value that is text or bytes."""
@@ -148,15 +159,18 @@ class Redactor:
     def shown[T](self, result: T) -> T:
         """Redacts the fields ``error``, ``traceback``, ``body``, ``reply`` and ``headers`` of dicts and named tuples, at
         any depth. A ``Record`` stays as it is."""
-        return cast("T", self._field("", result)) if self else result
+        return cast("T", self._field("", result))
 
     def _field(self, name: object, value: Any) -> Any:
         if name in ("error", "traceback") and isinstance(value, str):
             return self.text(value)
         if name in ("body", "reply") and isinstance(value, str | bytes):
-            return self.body(value) if isinstance(value, bytes) else self.body(value.encode(errors="replace")).decode()
+            body = value if isinstance(value, bytes) else value.encode(errors="replace")
+            if (shown := self.body(body)) is body:
+                return value
+            return shown if isinstance(value, bytes) else shown.decode()
         if name == "headers" and isinstance(value, list | tuple):
-            return self.headers(value)
+            return self.headers(value) if self else value
         if hasattr(value, "_asdict"):
             return value._replace(**self._field("", value._asdict()))
         if type(value) is dict:
@@ -165,12 +179,13 @@ class Redactor:
 
     def editable(self, body: bytes) -> bytes:
         """Redacts a body for a person who edits it. Hidden values are numbered, so that items of a list may be moved."""
-        return self._rewritten(body, lambda number, _: f"{_MARK} {number}]")
+        return self.for_body(body)._rewritten(body, lambda number, _: f"{_MARK} {number}]")
 
     def restored(self, body: bytes, edited: bytes) -> bytes:
         """Puts the hidden values of ``body`` back into an edited ``editable(body)``. Raises ConfigError for a placeholder
         that was changed, or moved to another field, where it could be read."""
-        if not self or _MARK.encode() not in edited:
+        redactor = self.for_body(body)
+        if not (redactor or self.for_body(edited)) or _MARK.encode() not in edited:
             return edited
         if edited.strip() == self.editable(body).strip():
             return body
@@ -178,8 +193,10 @@ class Redactor:
         values = _values(body) or []
         if typed is None:
             raise ConfigError("the new body is not JSON, so its redacted values cannot be put back; correct it")
+        if not set(_names_listed_in(body)) <= set(_names_listed_in(edited)):
+            raise ConfigError(f"the field {HIDDEN_FIELD!r} says which values are hidden; leave it unchanged")
         known = {(value.place, value.text): value.token[0] for value in values if _MARK in value.text}
-        known |= {(value.place, f"{_MARK} {n}]"): value.token[0] for n, (value, _) in enumerate(self._hidden(values), 1)}
+        known |= {(value.place, f"{_MARK} {n}]"): value.token[0] for n, (value, _) in enumerate(redactor._hidden(values), 1)}
         marked = [value for value in typed if _MARK in value.text]
         for value in marked:
             if (value.place, value.text) not in known:
@@ -200,6 +217,19 @@ class Redactor:
         numbered = enumerate(self._hidden(values), 1)
         changes = [(value, json.dumps(instead(number, shown), ensure_ascii=False)) for number, (value, shown) in numbered]
         return _replaced(body, changes)
+
+
+def _names_listed_in(body: bytes) -> list[str]:
+    """Returns the names in a body's ``HIDDEN_FIELD``, or those of all arguments if the field cannot be read."""
+    if _HIDDEN_FIELD_BYTES not in body:
+        return []
+    try:
+        parsed = json.loads(body, parse_int=float)  # ``int`` refuses very long numbers
+    except ValueError, RecursionError:
+        return ["args", "kwargs"]
+    names = parsed.get(HIDDEN_FIELD, []) if isinstance(parsed, dict) else []
+    is_valid = isinstance(names, list) and len(names) <= _OWN_NAMES_MAX and all(isinstance(name, str) for name in names)
+    return names if is_valid else ["args", "kwargs"]
 
 
 def _forms(text: str) -> set[str]:

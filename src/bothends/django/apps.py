@@ -16,9 +16,10 @@ class BothendsConfig(AppConfig):
     default_auto_field = "django.db.models.BigAutoField"
 
     def ready(self) -> None:
-        from bothends.django import checks, tables, tasks
+        from bothends.django import checks, error_reports, tables, tasks
         from bothends.django.conf import configured, for_manage_py, project_service
 
+        error_reports.install()
         register(checks.check_settings, "bothends")
         register(checks.check_before_database_use, "bothends", Tags.database)
         register(checks.check_servers, "bothends", Tags.database, deploy=True)

@@ -21,7 +21,8 @@ from bothends.django import task_calls, task_logging, task_results
 from bothends.django.boxes import outbox
 from bothends.django.conf import configured, keeps_own_topics, project_service
 from bothends.django.orm import HANDLER, is_before_begin
-from bothends.django.task_calls import EnqueuedTaskCall, TaskCall, arg_names, extras_of, plain
+from bothends.django.sensitive_arguments import sensitive_names
+from bothends.django.task_calls import EnqueuedTaskCall, SensitiveTaskCall, TaskCall, arg_names, extras_of, plain
 from bothends.django.task_interface import BaseTaskBackend, Task, TaskResult, signals
 from bothends.django.task_options import TaskBackendOptions, TaskOptions, read_argument
 from bothends.django.task_runs import TaskRun, call_on_dead, find_cancelled
@@ -155,7 +156,7 @@ class Backend(BaseTaskBackend):
             raise InvalidEvent(f"workers cannot find {task.module_path}; write @task above a function in an app's tasks.py")
         try:
             result = task_results.ready(task, "", args, kwargs, backend=self.alias)
-            return result, EnqueuedTaskCall(
+            call = EnqueuedTaskCall(
                 task.module_path,
                 plain(result.args),
                 plain(result.kwargs),
@@ -166,6 +167,8 @@ class Backend(BaseTaskBackend):
             )
         except RecursionError:  # Django copies them before the codec can apply its limit
             raise InvalidEvent(f"the arguments of {task.module_path} are nested too deeply, or contain themselves") from None
+        hidden = sensitive_names(task.func, call.arg_names, call.kwargs)
+        return result, SensitiveTaskCall(**vars(call), bothends_hidden=hidden) if hidden else call
 
     def _handler(self, queue: str) -> Callable[[TaskCall, Context[Any]], None]:
         def run_task(call: TaskCall, ctx: Context[Any]) -> None:

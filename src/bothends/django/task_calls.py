@@ -67,6 +67,15 @@ class EnqueuedTaskCall(TaskCall):
     has_result: bool
 
 
+@event("django.task")
+@dataclass(frozen=True)
+class SensitiveTaskCall(EnqueuedTaskCall):
+    """The enqueued call of a task that has ``@sensitive_variables``."""
+
+    bothends_hidden: list[str]
+    """The names to redact in this call."""
+
+
 class TaskCallExtras(msgspec.Struct, frozen=True):
     """The optional fields of an ``EnqueuedTaskCall``, which a worker decodes separately from the ``TaskCall``."""
 

@@ -114,6 +114,10 @@ class _FlaskOrm(SqlalchemyOrm):
 
     _factory: FlaskSessionFactory
 
+    def _hides_parameters(self) -> bool:
+        # An application context, which ``db.engine`` needs, would run the application's teardown functions.
+        return self._factory.db._app_engines[self._factory.app][None].hide_parameters
+
     def around(self, call: Callable[[], Any], ctx: object) -> Callable[[], Any]:
         def call_in_app_context() -> None:
             process = os.getpid()

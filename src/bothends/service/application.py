@@ -4,16 +4,19 @@ import importlib
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from types import ModuleType
 from typing import cast
 
 from bothends.base.config.resolving import need_database, need_source, resolve_all, unused_tables
 from bothends.base.config.settings import Settings, Source
+from bothends.base.hidden_fields import hidden_field_names
 from bothends.base.system.lazy_imports import resolve_lazy_imports
 from bothends.core.redaction import Redactor
 from bothends.errors import ConfigError
 from bothends.service import Consumer, Service, check_receivers
+from bothends.service.modules import stored_classes
 from bothends.service.requests.caller import DbRequestReplyClient
 from bothends.telemetry import logs
 
@@ -36,7 +39,7 @@ class OutboxWithServices:
         return "+".join(service.name for service in self.services)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class LoadedApplication:
     """A loaded application: its services, and the settings of each."""
 
@@ -44,10 +47,12 @@ class LoadedApplication:
     services: tuple[Service, ...]
     settings: Mapping[str, Settings]
 
-    @property
+    @cached_property
     def redactor(self) -> Redactor:
-        """The ``redact`` rules of all services together, since one service's events can be another's dead letters."""
-        return Redactor(list({id(rule): rule for service in self.services for rule in service.redact}.values()))
+        """The ``redact`` rules of all services together, since one service's events can be another's dead letters, and the
+        names of the fields that their classes hide."""
+        rules = {id(rule): rule for service in self.services for rule in service.redact}.values()
+        return Redactor([*rules, *hidden_field_names(cls for service in self.services for cls in stored_classes(service))])
 
     def chosen(self, service: str | None) -> tuple[Service, ...]:
         """Returns the service named ``service``, or all services if it is None. Raises ConfigError for an unknown name."""

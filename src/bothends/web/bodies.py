@@ -42,7 +42,7 @@ def editable(redactor: Redactor, body: bytes | None) -> str | None:
     plain = body_of(body)
     if body is None or plain["cut"]:
         return None
-    if not (plain["format"] == "json" or (plain["format"] == "text" and not redactor and b"\r" not in body)):
+    if not (plain["format"] == "json" or (plain["format"] == "text" and not redactor.for_body(body) and b"\r" not in body)):
         return None
     shown = body_of(redactor.editable(body))
     return None if shown["cut"] else str(shown["text"])

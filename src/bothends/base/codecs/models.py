@@ -130,7 +130,9 @@ def _exact_numbers(body: bytes, form: Callable[[str], object] = str) -> Any:
 def root_model_for(kind: Any) -> Any:
     """Returns ``RootModel[kind]``, or None if ``kind`` holds no model or JSON cannot carry it."""
     try:
-        root = RootModel[kind]
+        # Only the outermost model decides whether an error quotes the input, so this one must not undo an inner model's choice.
+        generic = RootModel[kind]
+        root: Any = type(generic.__name__, (generic,), {"model_config": {"hide_input_in_errors": True}})
         root.model_json_schema()
     except Exception:  # the caller reports why the type is unfit
         return None

@@ -344,6 +344,7 @@ def with_psycopg(engine: Any) -> Any:
     return create_engine(
         engine.url.set(drivername="postgresql+psycopg_async" if dialect.is_async else "postgresql+psycopg"),
         poolclass=NullPool,
+        hide_parameters=engine.hide_parameters,
         isolation_level=dialect._on_connect_isolation_level,
         _is_async=dialect.is_async,
         connect_args=arguments,

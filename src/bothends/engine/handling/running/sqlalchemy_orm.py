@@ -236,6 +236,12 @@ class _SqlalchemyOrmBase(OrmAdapter):
     def given(self, driver: object) -> object:
         return self.session()
 
+    def _hides_parameters(self) -> bool:
+        """Returns ``hide_parameters`` of the application's engine, which the worker's engine replaces."""
+        session = self._factory()
+        bind = getattr(session, "sync_session", session).bind
+        return bind is not None and bool(bind.engine.hide_parameters)
+
     def _prepare_session(self, session: Session, connection: Connection | None) -> None:
         session.info["bothends_handler"] = connection
         session.join_transaction_mode = "rollback_only"  # in the other modes, closing the session rolls its writes back
@@ -287,7 +293,9 @@ class SqlalchemyOrm(_SqlalchemyOrmBase):
     def attach(self, driver: object) -> None:
         from sqlalchemy import StaticPool, create_engine
 
-        self._engine = create_engine(self._url, creator=lambda: driver, poolclass=StaticPool)
+        self._engine = create_engine(
+            self._url, creator=lambda: driver, poolclass=StaticPool, hide_parameters=self._hides_parameters()
+        )
         _set_up_engine(self._engine)
         with guard_of(driver).noting_setup():
             self._engine.connect().close()  # SQLAlchemy asks for the server's version and settings, outside of any transaction
@@ -334,7 +342,9 @@ class AsyncSqlalchemyOrm(_SqlalchemyOrmBase):
         async def creator() -> object:
             return driver
 
-        self._engine = create_async_engine(self._url, async_creator=creator, poolclass=StaticPool)
+        self._engine = create_async_engine(
+            self._url, async_creator=creator, poolclass=StaticPool, hide_parameters=self._hides_parameters()
+        )
         _set_up_engine(self._engine.sync_engine)
         with guard_of(driver).noting_setup():
             await (await self._engine.connect()).close()

@@ -348,9 +348,8 @@ def _decode_envelope(consumer: Consumer, record: Record) -> Delivery:
         return Delivery(record, DecodeStatus.BROKEN, message, hash=content_hash(message.body), problem=problem)
     if handler is None:
         return Delivery(record, DecodeStatus.IGNORE, message)
-    return Delivery(
-        record, DecodeStatus.RUN, message, handler=handler, hash=content_hash(message.body), redactor=consumer.service.redactor
-    )
+    redactor = consumer.service.redactor.for_body(message.body)
+    return Delivery(record, DecodeStatus.RUN, message, handler=handler, hash=content_hash(message.body), redactor=redactor)
 
 
 def read_stored(consumer: Consumer, stored: ParkedOrDeadMessage) -> Delivery:
@@ -362,7 +361,7 @@ def read_stored(consumer: Consumer, stored: ParkedOrDeadMessage) -> Delivery:
         "history": stored.history,
         "stored": stored,
         "hash": stored.hash or b"",
-        "redactor": consumer.service.redactor,
+        "redactor": consumer.service.redactor.for_body(record.value),
     }
     try:
         message = hidden(parse_message(consumer, record))

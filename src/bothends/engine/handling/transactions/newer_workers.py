@@ -60,7 +60,7 @@ def mark_handled_elsewhere(config: ConsumerRuntime, deliveries: Sequence[Deliver
         delivery.handler_wait_s = max(wait_s, _RETRY_S)
         delivery.problem = Undecodable(WAITS_FOR_HANDLER, reason=NO_HANDLER)
         delivery.hash = delivery.hash or content_hash(delivery.message.body)
-        delivery.redactor = config.consumer.service.redactor
+        delivery.redactor = config.consumer.service.redactor.for_body(delivery.record.value)
         delivery.dropped = False
 
 
