@@ -8,9 +8,9 @@ import msgspec
 import pytest
 from pydantic import AliasChoices, AliasPath, BaseModel, Field, RootModel, Secret, SecretBytes, SecretStr
 
-from bothends import Undecodable
 from bothends.base.codecs.stored_values import decode_stored
 from bothends.base.hidden_fields import hidden_field_names
+from bothends.errors import Undecodable
 
 type Tree = list[Tree] | SecretBytes
 Pin = NewType("Pin", SecretStr)

@@ -88,7 +88,8 @@ class CeleryCallSender:
         if is_active and "argsrepr" in message.headers:  # protocol 1 has none
             headers = options.get("headers") or {}
             earlier = running.request if is_retry else None
-            hidden = hidden_header(self.app, message.headers | headers, *message.body[:2], earlier)
+            args, kwargs, _ = message.body
+            hidden = hidden_header(self.app, message.headers | headers, args, kwargs, earlier)
             options["headers"] = headers | {HIDDEN_HEADER: hidden}
         reply_queue = reply_queue_of(self.app, message)
         with switched_on(_IS_SENDING):

@@ -9,7 +9,6 @@ import os
 from base64 import b64encode
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from functools import cache
 from types import FrameType
 from typing import Any
 from urllib.parse import parse_qsl, unquote
@@ -41,18 +40,13 @@ def install() -> None:
     own = get_default_exception_reporter_filter()
     if not isinstance(own, _HidingSecrets):
         _installed = copy.copy(own)  # with the attributes that the project has set on it
-        _installed.__class__ = _extended(type(own))
+        _installed.__class__ = type(type(own).__name__, (_HidingSecrets, type(own)), {})
         settings.DEFAULT_EXCEPTION_REPORTER_FILTER = f"{__name__}.{installed_filter.__name__}"
-        get_default_exception_reporter_filter.cache_clear()
+        get_default_exception_reporter_filter.cache_clear()  # type: ignore[attr-defined]
 
 
 def installed_filter() -> Any:
     return _installed
-
-
-@cache
-def _extended(own: type) -> type:
-    return type(own.__name__, (_HidingSecrets, own), {})
 
 
 class _HidingSecrets:
