@@ -103,7 +103,7 @@ def test_an_idempotent_view_shows_no_sensitive_post_parameter(on_sqlite):
     code = """
 from django.views.decorators.debug import sensitive_post_parameters
 from bothends.django import views
-views.calls.fingerprint = lambda *arguments: 1 / 0
+views.calls.fingerprint = None  # fails while the raw body is in a variable
 view = sensitive_post_parameters("card")(views.idempotent(caller=lambda request: "ada", required=False)(print))
 report(view, card="s3" + "cret-card")
 """
