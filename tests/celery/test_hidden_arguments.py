@@ -58,26 +58,3 @@ def test_dead_letters_hide_them_even_after_a_retry_and_a_redrive_uses_them(on_re
     [id] = [letter["id"] for letter in letters if '"task_id": "args"' in letter["body"]]
     project.manage("bothends", "dead", "redrive", str(id), str(pickled["id"]), "--yes")
     project.until(lambda: project.effects() == ["s3cret-1 shown", "s3cret-3 "])
-
-
-def test_the_copy_that_is_sent_in_an_outage_keeps_both_texts(on_redis, proxy_before):
-    project = on_redis
-    declare(project, "outages._WAIT_MAX_S = 0\n\n@shared_task(inbox=True)\ndef book(card, pin): pass")
-    project.script("book.apply_async(['s3cret'], {'pin': 's3cret'}, argsrepr='(card)', kwargsrepr='(pin)', outbox=False)")
-    proxy, _ = proxy_before(project.url)
-    proxy.cut("server")
-    project.settings(f'DATABASES["default"]["PORT"] = {proxy.addresses["server"].port}')
-    project.write("shop/celery_app.py", (project.folder / "shop/celery_app.py").read_text() + LOG_TEXTS)
-    project.worker()
-    project.until(lambda: project.log().count("texts: ") >= 2)
-    assert project.log().count("texts: (card) (pin)") >= 2
-
-
-LOG_TEXTS = """
-import logging
-from celery.signals import task_received
-
-@task_received.connect
-def log_texts(request, **_):
-    logging.getLogger("shop").warning("texts: %s %s", request.argsrepr, request.kwargsrepr)
-"""

@@ -166,7 +166,7 @@ outages._WAIT_MAX_S = 0
 
 @shared_task(bind=True, inbox=True)
 def book(self):
-    effect(self.request.retries)
+    effect(f"{self.request.retries} {self.request.argsrepr} {self.request.kwargsrepr}")
     return [42]
 """
 
@@ -182,7 +182,7 @@ def test_an_outage_outlasts_the_delivery_limit_of_a_quorum_queue(on_rabbitmq, pr
         CELERY_WORKER_PREFETCH_MULTIPLIER = 0
     """)
     declare(project, WITHOUT_WAITING)
-    project.script("book.apply_async(link=total.s('then'), outbox=False)")
+    project.script("book.apply_async(link=total.s('then'), argsrepr='(card)', kwargsrepr='(pin)', outbox=False)")
     proxy, _ = proxy_before(project.url)
     proxy.cut("server")
     project.settings(f'DATABASES["default"]["PORT"] = {proxy.addresses["server"].port}')
@@ -191,7 +191,7 @@ def test_an_outage_outlasts_the_delivery_limit_of_a_quorum_queue(on_rabbitmq, pr
     proxy.restore("server")
     project.relay()
     project.until(lambda: succeeded(project, "total"))
-    assert (project.effects(), dead(project)) == (["0", "then 42"], [])
+    assert (project.effects(), dead(project)) == (["0 (card) (pin)", "then 42"], [])
 
 
 @pytest.mark.parametrize(
