@@ -154,6 +154,7 @@ def test_the_limits_are_those_of_the_code() -> None:
         "Message body": constant("core.redaction.BODY_MAX"),
         "Error text or log line": constant("core.redaction.SEARCHED_MAX"),
         "Nested field names that lead to a value": constant("core.redaction._PATH_MAX"),
+        "Names that one task call hides": constant("core.redaction._OWN_NAMES_MAX"),
         "Newer events with the same key as a [resent event](../how-to/lost-events.md)": constant(
             "features.lost_events.resend_rows.OTHERS_MAX"
         ),
