@@ -57,6 +57,16 @@ def test_other_text_stays(text):
     assert mask_credentials(text) == text
 
 
+def test_an_error_that_an_earlier_release_has_stored_is_masked_when_it_is_shown():
+    stored = {"error": "/a?token=hunter2", "history": [{"traceback": "redis://:hunter2@cache"}], "key": "token=17"}
+
+    assert Redactor().shown(stored) == {
+        "error": "/a?token=***",
+        "history": [{"traceback": "redis://:***@cache"}],
+        "key": "token=17",
+    }
+
+
 def test_an_error_is_masked_with_its_cause_and_notes_after_the_rules_of_redact():
     link = "https://example.org/?token=hunter2&email=anna@example.org"
     hide = Redactor(["link"]).quoting(f'{{"link": "{link}"}}'.encode(), ())

@@ -55,7 +55,7 @@ import os, signal, threading
 
 @task
 def fails(email):
-    raise ValueError(f"no mailbox {email}")
+    raise ValueError(f"no mailbox {email} at /lookup?token={os.getpid()}")
 
 @task(takes_context=True)
 def recovers(context):
@@ -117,7 +117,7 @@ def test_ten_failing_calls_make_one_mail_however_often_workers_are_replaced(proj
     assert len(mails(project)) == 2
     [(subject, body)] = about(project, "fails")
     assert subject.endswith("path=shop.tasks.fails is given up: handler_error")
-    assert "ValueError: no mailbox [redacted]" in body
+    assert "ValueError: no mailbox [redacted] at /lookup?token=***" in body
     assert "in fails" in body
     assert "manage.py bothends dead list" in body
     assert "ada@" not in body

@@ -85,7 +85,7 @@ def greet(user):
     if os.environ["MORE"]:
         with sentry_sdk.scope.new_scope(), trace(name=f"give up on {copy}"):
             sentry_sdk.capture_message("giving up")  # with the variables of its stack
-    raise ValueError(f"{copy} has no mailbox")
+    raise ValueError(f"{copy} has no mailbox at /lookup?token={os.getpid()}")
 
 def measure(email):
     with sentry_sdk.scope.new_scope(), trace(name=f"look up {email}"):
@@ -216,7 +216,7 @@ def test_redact_applies_to_all_that_sentry_gets(sentry):
     [event] = [one for one in events if one.get("transaction") == "shop.plain" and "exception" in one]
     [error] = event["exception"]["values"]
     variables = error["stacktrace"]["frames"][-1]["vars"]
-    assert error["value"] == "[redacted] has no mailbox"
+    assert error["value"] == "[redacted] has no mailbox at /lookup?token=***"
     assert variables["user"] == "SignedUp(team='a', name='failing', email=[redacted], born=[redacted])"
     assert (variables["copy"], variables["fetched"]) == ('"[redacted]"', {"email": "[redacted]"})
 

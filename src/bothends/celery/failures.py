@@ -30,6 +30,7 @@ from bothends.celery.hidden_arguments import HIDDEN_HEADER, hidden_names
 from bothends.celery.routes import destination_of
 from bothends.core.consuming import class_path, fingerprint_of_reason, history_with
 from bothends.core.content_hash import content_hash
+from bothends.core.credentials import mask_credentials
 from bothends.core.error_texts import TRACEBACK_MAX, describe_error, plain
 from bothends.core.message_names import CELERY_CALL_HEADER, CELERY_TASK_TYPE, cause_of_subtype, task_from
 from bothends.core.redaction import HIDDEN_FIELD
@@ -178,7 +179,7 @@ def _dead_letter_of(
     headers |= {"content-type": content_type, CELERY_CALL_HEADER: row.id, LETTER_HASH_HEADER: content_hash(body).hex()}
     retries = call["options"].get("retries")
     attempts = (retries if isinstance(retries, int) and 0 < retries < 2**30 else 0) + 1
-    trace = plain(hide(trace))[-TRACEBACK_MAX:]
+    trace = plain(mask_credentials(hide(trace)))[-TRACEBACK_MAX:]
     return ParkedOrDeadMessage(
         queue=OrderingKey(StoredCeleryCall(id, row.task, row.queue, []).topic, False, id.encode()),
         source=database.source,

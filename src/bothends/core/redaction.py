@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, NamedTuple, cast
 
+from bothends.core.credentials import mask_credentials
 from bothends.errors import ConfigError
 
 type Rule = str | re.Pattern[str] | Callable[[str, str], str]
@@ -163,7 +164,7 @@ class Redactor:
 
     def _field(self, name: object, value: Any) -> Any:
         if name in ("error", "traceback") and isinstance(value, str):
-            return self.text(value)
+            return mask_credentials(self.text(value))  # earlier releases stored errors unmasked
         if name in ("body", "reply") and isinstance(value, str | bytes):
             body = value if isinstance(value, bytes) else value.encode(errors="replace")
             if (shown := self.body(body)) is body:

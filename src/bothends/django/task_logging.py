@@ -58,6 +58,7 @@ def _as_warning(record: logging.LogRecord) -> bool:
     if record.levelno == logging.ERROR and _OF_AN_ATTEMPT.get() and record.funcName == "log_task_finished":
         record.levelno = logging.WARNING
         record.levelname = "WARNING"
+        logs.mask_traceback(record)
     return True
 
 

@@ -22,6 +22,7 @@ from bothends.base.events import describe
 from bothends.base.system.processes import this_process
 from bothends.core.begun import failed_runs
 from bothends.core.consuming import class_path
+from bothends.core.credentials import mask_credentials
 from bothends.core.error_paths import importable_path
 from bothends.django import task_calls, task_logging
 from bothends.django.conf import configured
@@ -147,7 +148,8 @@ class TaskRun:
     def _fail(self, running: TaskResult[Any], error: BaseException) -> None:
         """Records a failed attempt, and sends ``task_finished`` after the rollback, so that what a receiver writes is kept."""
         path = self._run["class"] = class_path(error)
-        failure = TaskError(exception_class_path=importable_path(path), traceback="".join(format_exception(error)))
+        traceback = mask_credentials("".join(format_exception(error)))
+        failure = TaskError(exception_class_path=importable_path(path), traceback=traceback)
         failed = replace(running, status=TaskResultStatus.FAILED, finished_at=self._end(now_text()), errors=[failure])
         after_transaction(partial(_while_handling, error, partial(self._finished, failed)))
 

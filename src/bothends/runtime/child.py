@@ -37,6 +37,7 @@ from bothends.runtime.replacement import ProcessRecycleLimits, WorkerProcessRecy
 from bothends.runtime.supervisor import BEAT_S
 from bothends.runtime.threads import ComponentThreadGroup
 from bothends.service.application import LoadedApplication, load
+from bothends.service.modules import modules_of
 from bothends.stores import open_store
 from bothends.telemetry import library_logs, logs, sentry
 
@@ -121,7 +122,7 @@ def _load(assignment: Mapping[str, Any]) -> LoadedApplication:
     library_logs.add_own_modules([assignment["app"].partition(":")[0], os.environ.get("DJANGO_SETTINGS_MODULE", "")])
     with logs.importing():
         app = load(assignment["app"], assignment["flags"])
-    library_logs.add_own_modules(app.modules())
+    library_logs.add_own_modules(name for service in app.services for name in modules_of(service))
     return app
 
 

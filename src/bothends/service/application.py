@@ -75,12 +75,6 @@ class LoadedApplication:
         """Returns the consumers that the code declares for ``service``, or for all."""
         return [consumer for owner in self.chosen(service) for consumer in owner.consumers.values()]
 
-    def modules(self) -> set[str]:
-        """Returns the names of the modules that the services include, and of those that define their handlers."""
-        handlers = (handler for consumer in self.declared() for handler in consumer.handlers.values())
-        included = {name for service in self.services for name in service.include}
-        return included | {getattr(handler.function, "__module__", None) or "" for handler in handlers}
-
     def outboxes(self, service: str | None = None) -> list[OutboxWithServices]:
         """Returns each distinct outbox, in the order of declaration.
 

@@ -65,7 +65,7 @@ class StructuredLogger:
 
     def __init__(self, name: str) -> None:
         self.logger = logging.getLogger(name)
-        self.logger.addFilter(_mask_traceback)
+        self.logger.addFilter(mask_traceback)
 
     def _write(self, level: int, event: str, /, *, exc_info: Any = None, **fields: object) -> None:
         self.logger.disabled = False  # `dictConfig` and `fileConfig` disable each logger that they do not name
@@ -93,7 +93,7 @@ class StructuredLogger:
     critical = partialmethod(_write, logging.CRITICAL)
 
 
-def _mask_traceback(record: logging.LogRecord) -> bool:
+def mask_traceback(record: logging.LogRecord) -> bool:
     """Replaces a record's exception with its masked traceback if it quotes a credential, since formatters print it as it is."""
     error = record.exc_info[1] if record.exc_info else None
     if error is not None and (not is_small(error) or mask_credentials(text := _format_exception(error)) != text):

@@ -11,6 +11,7 @@ from contextvars import copy_context
 from datetime import datetime
 from typing import Any, NamedTuple
 
+from bothends.core.credentials import mask_credentials
 from bothends.core.redaction import HIDDEN, SEARCHED_MAX, Redactor
 from bothends.telemetry import logs
 
@@ -160,8 +161,10 @@ class _SentryBeforeSendHook(NamedTuple):
             if _is_ours(frame.get("module")):
                 frame.pop("vars", None)
         for run in self.sdk.Scope.get_isolation_scope()._event_processors:
-            if isinstance(run, _SentryProcessorWithRedactor) and run.hiding is not None:
-                item = run.hiding.shown(item, hint)
+            if isinstance(run, _SentryProcessorWithRedactor):
+                item = item if run.hiding is None else run.hiding.shown(item, hint)
+                for exception in (item.get("exception") or {}).get("values") or ():
+                    exception["value"] = mask_credentials(str(exception.get("value") or ""))
         return item
 
 
