@@ -36,6 +36,8 @@ lazy from bothends.errors import (
     Unavailable,
     UnsafeSavepoint,
 )
+lazy from bothends.features.erasure.procedure import erase
+lazy from bothends.features.erasure.result import ErasureResult
 lazy from bothends.features.sagas.endings import SagaEnd
 lazy from bothends.inbox import Inbox
 lazy from bothends.message import Message
@@ -68,6 +70,7 @@ __all__ = [
     "ContextTimers",
     "DuplicateEventId",
     "EffectNotAllowed",
+    "ErasureResult",
     "EventId",
     "EventNotAwaited",
     "ForeignJson",
@@ -110,6 +113,7 @@ __all__ = [
     "UnsafeSavepoint",
     "command",
     "downcast",
+    "erase",
     "event",
     "running",
     "upcast",

@@ -7,6 +7,8 @@ from contextlib import closing, contextmanager
 from datetime import timedelta
 
 from bothends import running
+from bothends.brokers import open_broker
+from bothends.brokers.contract import DatabaseId
 from bothends.service.application import load
 from bothends.stores import open_store
 from bothends.stores.steps import run
@@ -82,10 +84,11 @@ def greet(request: Greet, ctx) -> None:
 class Shop:
     """``code`` is the application's module."""
 
-    def __init__(self, bothends, database_url, broker_url="embedded:///events.db"):
-        (bothends.folder / "shop.py").write_text(APP)
+    def __init__(self, bothends, database_url, broker_url="embedded:///events.db", app=APP, prefix=""):
+        (bothends.folder / "shop.py").write_text(app)
         (bothends.folder / "bothends.toml").write_text(
             f'app = "shop"\ndatabase_url = "{database_url}"\nbroker_url = "{broker_url}"\npartitions = 1\n'
+            f'group_prefix = "{prefix}"\n'
         )
         self.cli = bothends
         bothends("schema", "apply")
@@ -151,6 +154,12 @@ class Shop:
 
     def tables_with(self, text):
         return {name for name, rows in self.tables().items() if text in repr(rows)}
+
+
+def add_other_application(broker_url):
+    """Makes the broker one that a consumer of another application reads from."""
+    with closing(open_broker(broker_url)) as broker, closing(broker.open_records()) as records:
+        records.owner("crm.contacts", DatabaseId("another", "postgresql://crm"))
 
 
 def states(unhandled):

@@ -218,3 +218,41 @@ def test_a_call_is_erased_by_its_id_unless_celery_has_it(bothends, shelf):
     bothends("erase", "--key", "waiting", "--key", "held", "--key", "ended", "--key", "base64:AP8=", "--unhandled", "--yes")
     erased = shelf.sql("select id from {s}.celery_calls where note = 'erased' and message is null and stamps is null")
     assert sorted(erased) == [("ended",), ("held",), ("waiting",)]
+
+
+def stored_call(id, *args):
+    body = json.dumps([args, {}, {"chord": 7}]).encode()
+    return msgspec.msgpack.encode([id, "mail", "default", [[body, json.dumps({"retries": 7}), None]]])
+
+
+def test_calls_that_contain_a_key_are_listed_until_they_are_erased_by_their_ids(bothends, shelf):
+    def listed(*keys, status=3):
+        options = [part for key in keys for part in ("--key", key)]
+        return sorted(
+            call["id"] for call in bothends.json("erase", *options, "--unhandled", "--yes", status=status)["task_calls"]
+        )
+
+    for id, args in {"number": [7], "name": ["Zoë"], "other": [17]}.items():
+        add_call(shelf, id, "waiting")
+        shelf.sql("update {s}.celery_calls set message = :message where id = :id", id=id, message=stored_call(id, *args))
+    add_letter(shelf, body=json.dumps(CALL | {"args": ["/customers/7/"]}).encode())
+    shelf.sql(
+        "insert into {s}.inbox (consumer, source, id, state, hash, result) values (:consumer, 'celery', 'ended', 'x', :none, :result)",
+        consumer=shelf.consumer(CONSUMER),
+        none=b"",
+        result=b'{"customer": 7}',
+    )
+    assert listed("7") == ["c1", "ended", "number"]
+    assert listed("Zoë") == ["name"]
+    assert listed("7", "c1", "ended", "number", status=0) == listed("7", status=0) == []
+    assert [id for id, (_, has_content) in sorted(calls(shelf).items()) if has_content] == ["name", "other"]
+
+
+def test_a_call_that_an_erased_event_has_caused_is_erased_with_its_dead_letter(bothends, shelf):
+    shelf.letter("cause", b"7")
+    add_letter(shelf)
+    add_letter(shelf, "l2", "c2")
+    shelf.sql("update {s}.celery_calls set caused_by = 'cause' where id = 'c1'")
+    assert bothends.json("erase", "--key", "7", "--topic", "orders.events", "--unhandled", "--yes")["erased"]
+    assert calls(shelf) == {"c1": ("ended", False), "c2": ("dead", True)}
+    assert shelf.sql("select message_id from {s}.dead_letters where body is not null") == [("l2",)]

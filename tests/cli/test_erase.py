@@ -24,7 +24,7 @@ from bothends.stores.lost_events import received_manifests
 from bothends.stores.lost_events.resends import try_lease
 from bothends.stores.rows import pack_headers, queue_key
 from bothends.stores.steps import run
-from tests.cli.erasing import Shop, states
+from tests.cli.erasing import Shop, add_other_application, states
 from tests.conftest import fresh_database
 from tests.waiting import HANG_S, until
 
@@ -177,10 +177,11 @@ def test_a_command_that_is_killed_before_any_transaction_is_completed_by_the_nex
 
 
 @pytest.mark.slow
-def test_a_run_after_its_result_was_erased_makes_no_call_and_says_why(shop):
+def test_a_run_after_its_result_was_erased_makes_no_call_and_says_why(shop, monkeypatch):
     with shop.working():
         shop.write(KEY, SECRET)
         shop.wait_for("inbox")
+    monkeypatch.setattr("bothends.features.erasure.topic_search.pages", lambda *_: ())  # the record escapes the erasure
     shop.erase(KEY)
     shop.shelf.sql("delete from {s}.inbox")
     shop.cli("consumers", "reset", "mail", "--to", "earliest", "--yes")
@@ -233,7 +234,7 @@ def test_an_event_that_has_not_arrived_is_unhandled_and_then_no_loss(shop, is_lo
     with shop.working():
         shop.write(KEY, "new")
         until(lambda: "new" in shop.code.handled)
-    assert (shop.code.handled, shop.tables_with(SECRET), shop.tables_with(id)) == (
+    assert (shop.code.handled, shop.tables_with(SECRET), shop.tables_with(id) - {"dropped"}) == (
         [OTHER, "new"],
         set(),
         {"inbox", "given_ids"} if shop.store.dialect.keeps_published else {"inbox"},
@@ -457,7 +458,7 @@ def test_a_topic_narrows_it_and_takes_its_dead_letters_copies_along(shop):
         shop.wait_for("parked")
     done = shop.erase("7", "--topic", "customers", "--unhandled")
     assert (shop.tables_with(SECRET), shop.count("parked")) == (set(), 1)
-    assert {one["topic"] for one in done["out_of_reach"]} - {"dead"} == {"customers", None}
+    assert {row["topic"] for row in done["rows"] if row["table"] == "broker records"} - {"dead"} == {"customers"}
 
 
 @pytest.mark.slow
@@ -607,11 +608,12 @@ def test_the_end_of_the_brokers_records_is_that_of_their_topic(bothends, url):
         with shop.working():
             shop.write(KEY, SECRET)
             shop.wait_for("inbox")
-        done = shop.erase(KEY)
+        add_other_application(url)
+        done = shop.erase(KEY, status=3)
         erased_at = shop.shelf.one("select at from {s}.audit where verb = 'erase'").astimezone(UTC)
     assert (datetime.fromisoformat(records_of(done)["until"]) - erased_at).days == 16
     assert any("old row versions" in one["what"] for one in done["out_of_reach"])
-    assert any("all calls of Celery tasks" in one["what"] for one in done["out_of_reach"])
+    assert any("what Celery itself stores" in one["what"] for one in done["out_of_reach"])
 
 
 @pytest.mark.slow
@@ -641,7 +643,8 @@ def test_a_broker_that_is_away_leaves_the_erasure_in_doubt(shop, monkeypatch):
     with shop.working():
         shop.write(KEY, SECRET)
         shop.wait_for("inbox")
-    assert records_of(shop.erase(KEY, "--dry-run"))["lasts"] == "for 7 d, and until every group has read them"
+    add_other_application("embedded:///events.db")
+    assert records_of(shop.erase(KEY, "--dry-run", status=3))["lasts"] == "for 7 d, and until every group has read them"
 
     def refuse(*_):
         raise PublishError("no answer", blame=Blame.BROKER, reason="silent")

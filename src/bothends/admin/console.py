@@ -38,7 +38,7 @@ from bothends.stores.transactions import in_transaction
 _AGAIN_S = 0.1
 """Seconds between repeated cancel requests. A request is lost if it arrives between two statements."""
 _PING_S = 2.0
-_LIMIT_S, _COMMAND_LIMIT_S = 10.0, 300.0
+_LIMIT_S, COMMAND_LIMIT_S = 10.0, 300.0
 """Time limit in seconds for one query or change: by default, and on the command line."""
 
 
@@ -444,7 +444,7 @@ def _single_place(places: list[tuple[AdminDatabase, str | None]], what: str) -> 
 @contextmanager
 def console(app: str | None, flags: dict[str, Any] | None = None) -> Iterator[AdminSession]:
     """Loads the application, and closes its databases and brokers at the end of the block."""
-    session = AdminSession(load(app_name(app), flags), _COMMAND_LIMIT_S)
+    session = AdminSession(load(app_name(app), flags), COMMAND_LIMIT_S)
     try:
         yield session
     finally:

@@ -30,6 +30,7 @@ from bothends.service import Consumer
 from bothends.stores import coverage
 from bothends.stores.consumers import StoredConsumer
 from bothends.stores.contract import AdminSteps
+from bothends.stores.erasure import erased_ids
 from bothends.stores.operations import consumer_rows, purge_rows, replay_rows
 from bothends.stores.operations.replay_rows import EditedEvent, StoredReplay
 from bothends.stores.steps import Steps
@@ -117,6 +118,7 @@ class ConsumerReplay:
         self._consumer = consumer
         self._reader = database.ask(reader_of(self._admin, declared, consumer))
         self._declared = self._reader.consumer
+        self._erased = database.ask(erased_ids.names_in(self._admin, self._declared.topics))
         self._start = to
         self._since = to.at if isinstance(to.at, datetime) else None
         self._to = "earliest" if self._since is None else self._since.astimezone(UTC).isoformat().replace("+00:00", "Z")
@@ -140,7 +142,9 @@ class ConsumerReplay:
             return [delivery.name for delivery in self._decode(records)]
 
         # Read the partitions after the inbox, because workers may be running.
-        gone = find_gone(self._broker, self._read_partitions(), handled, names_in)
+        gone = find_gone(
+            self._broker, self._read_partitions(), [name for name in handled if name not in self._erased], names_in
+        )
         if gone and self._since is None:
             raise OperatorCommandRefused(
                 f"the broker no longer has {amount(len(gone), 'event')} that {self._consumer.name} has handled, such as "
@@ -164,6 +168,11 @@ class ConsumerReplay:
                 f"older records have been removed from {amount(trimmed, 'partition')}; if a size limit or a person removed "
                 "them before they expired, the replay is incomplete"
             )
+        if self._erased and not self._declared.inbox:
+            warnings.append(
+                f"the consumer has no inbox, so it handles {amount(len(self._erased), 'erased event')} again that the broker "
+                "may still have; delete that data again when the replay has ended"
+            )
         if self._declared.sequenced:
             warnings.append(
                 "the replay clears the versions that the consumer has reached; repeat `bothends keys advance` for each version "
@@ -173,8 +182,7 @@ class ConsumerReplay:
             *warnings,
             "the replay does not change your tables first; if a handler adds to a total or inserts rows, remove the effects of "
             "these events before you start the workers, or they are counted twice",
-            "the replay restores data that you have deleted, also for keys that `bothends erase` has erased, because their "
-            "events are still in the broker; repeat your deletions and erasures when the replay has ended",
+            "the replay restores data that you have deleted from your tables, unless you have erased its events",
         ]
 
     def preview(self) -> OffsetResetPreview:
@@ -293,7 +301,7 @@ class ConsumerReplay:
             for records in pages(self._broker, lag.topic, lag.partition, to, lag.high):
                 deliveries = self._decode(records)
                 handled = [delivery for delivery in deliveries if _is_handled(delivery, names)]
-                named = [delivery for delivery in handled if delivery.message is not None]
+                named = [delivery for delivery in handled if delivery.message is not None and not self._skips(delivery)]
                 rows = self._database.ask(self._database.store.inbox.known(consumer.id, [delivery.name for delivery in named]))
                 # Neither a copy of an event from before the start, nor a record that only shares an event's id, may take the
                 # place of that event.
@@ -304,6 +312,9 @@ class ConsumerReplay:
                     or (row.state == "p" and row.hash in (b"", delivery.hash) and not self._is_older(delivery, earlier))
                 ]
                 yield _ReplayedPage(deliveries, handled, runnable)
+
+    def _skips(self, delivery: Delivery) -> bool:
+        return self._declared.inbox and delivery.name in self._erased
 
     def _decode(self, records: list[Record]) -> list[Delivery]:
         return [self._reader.envelope(record) for record in records]
@@ -327,6 +338,7 @@ class ConsumerReplay:
         was_paused = earlier.was_paused if earlier is not None and earlier.command else not is_switched
         yield from replay_rows.write(admin, consumer.id, StoredReplay(self._to, self._id, was_paused))
         yield from resets.void_markers(self._database.store, consumer)
+        yield from erased_ids.discard_for(admin, consumer.id, self._declared.topics)
         for topic in self._declared.topics:
             numbers = [lag.partition for lag, _ in self.partitions if lag.topic == topic]
             yield from coverage.note_recovery(admin, consumer.id, topic, lost=(), chosen=numbers)

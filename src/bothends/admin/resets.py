@@ -23,6 +23,7 @@ from bothends.service import Consumer
 from bothends.stores import Store, coverage
 from bothends.stores.consumers import StoredConsumer
 from bothends.stores.coverage import verify_from_now
+from bothends.stores.erasure import erased_ids
 from bothends.stores.steps import Steps
 
 LOOKED_AT_MAX = 100_000
@@ -179,9 +180,10 @@ def reset(
     actor: AuditActor,
     to: StartAt | int,
 ) -> None:
-    """Sets a consumer's positions, and writes the audit row. Skipped events do not count as missing. Records that are read
-    again after their position was lost are marked as old copies. ``to`` is the target of the ``changes``. The audit row also
-    lists those that move nothing, since workers and ``health`` learn from it that an operator has chosen the position.
+    """Sets a consumer's positions, and writes the audit row. Erased events stay erased. Skipped events do not count as missing.
+    Records that are read again after their position was lost are marked as old copies. ``to`` is the target of the ``changes``.
+    The audit row also lists those that move nothing, since workers and ``health`` learn from it that an operator has chosen the
+    position.
 
     Raises OperatorCommandRefused while a handler runs, even if its worker has left the group. A run that this check misses,
     such as that of a frozen worker, is prevented from committing afterwards, since it would commit out of order.
@@ -189,6 +191,7 @@ def reset(
     refuse_running_handlers(database, consumer)
     admin = database.store.admin
     moves = [change for change in changes if change.is_move]
+    database.transact(partial(erased_ids.discard_for, admin, consumer.id, {move.lag.topic for move in moves}))
     notes = list[Note]()
     for topic in sorted({move.lag.topic for move in moves}):
         topic_moves = [move for move in moves if move.lag.topic == topic]

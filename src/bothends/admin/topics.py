@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bothends.admin.console import AdminSession
-from bothends.base.codecs import manifests
+from bothends.base.codecs import erased, manifests
 from bothends.base.codecs.cloudevents import from_record
 from bothends.base.events import EventType, default_topic_of, find_event_type, topic_of
 from bothends.brokers.contract import Broker
@@ -137,7 +137,8 @@ def flows(console: AdminSession, service: str | None, newest: int) -> list[Event
                     message = from_record(record)
                 except Undecodable:
                     continue  # another format, which does not name the producer
-                added.setdefault((topic, message.type), set()).add(message.source)
+                if message.type != erased.TYPE:
+                    added.setdefault((topic, message.type), set()).add(message.source)
     for consumer in console.app.declared(service):
         for type_, handler in consumer.handlers.items():
             for topic in (

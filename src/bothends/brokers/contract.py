@@ -15,7 +15,7 @@ from bothends.base.events import queue_of
 from bothends.core.retention import TopicRetention
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import PublishError
-from bothends.message import Record, RecordPosition
+from bothends.message import Headers, Record, RecordPosition
 from bothends.stores import Store
 
 __all__ = [
@@ -374,6 +374,21 @@ class ExpiresRecordsOnRequest(Protocol):
     def expire(self, keep_going: Callable[[], bool]) -> None:
         """Removes the expired records of all topics, in short steps while ``keep_going()``. Any thread may call it. Raises
         PublishError."""
+        ...
+
+
+@runtime_checkable
+class BlanksRecords(Protocol):
+    """A broker that can remove the content of single records, for ``bothends erase``."""
+
+    def inventory(self) -> tuple[list[str], dict[str, DatabaseId]]:
+        """Returns the names of all topics, and the database that owns each consumer group. Raises PublishError, with the reason
+        ``denied`` if this client could not blank records."""
+        ...
+
+    def blank(self, partition: Partition, topic_id: str, headers: Mapping[int, Headers]) -> None:
+        """Durably removes the key and the value of the records at the offsets in ``headers``, and replaces their headers. Skips
+        records that no longer exist, and does nothing if the topic has another id. Raises PublishError."""
         ...
 
 

@@ -307,6 +307,17 @@ class DatabaseRecordLog:
         if (quiet := self.quiet) is not None:
             quiet.news.set()
 
+    # Erasing
+
+    def inventory(self) -> tuple[list[str], dict[str, DatabaseId]]:
+        with self._lent() as tables:
+            topics, owners = tables.inventory()
+        return topics, {group: _read_owner(group, owner) for group, owner in owners.items()}
+
+    def blank(self, partition: Partition, topic_id: str, headers: Mapping[int, Headers]) -> None:
+        with self._lent() as tables:
+            tables.blank(topic_id, partition.number, {offset: pack_headers(replaced) for offset, replaced in headers.items()})
+
     # Names of groups
 
     def owner(self, group: str, database: DatabaseId, *, adopt: bool = False) -> DatabaseId:
@@ -409,7 +420,7 @@ def _contiguous_rows(
 
 class DatabaseBroker(RecordsBroker):
     """A broker that keeps its topics in PostgreSQL. Implements ``Broker``, ``ExpiresRecordsOnRequest``, ``ReportsManyLags``,
-    ``ReadsManyRecords`` and ``BrokerWithFailoverCheck``. The module's docstring describes the URL.
+    ``ReadsManyRecords``, ``BlanksRecords`` and ``BrokerWithFailoverCheck``. The module's docstring describes the URL.
 
     All users of one broker object, and of the copies that ``grouped`` returns, share its listener, its read connections and its
     poller.
@@ -486,6 +497,14 @@ class DatabaseBroker(RecordsBroker):
     def first_records(self, positions: Sequence[RecordPosition]) -> dict[RecordPosition, Record]:
         with self._using:
             return cast(DatabaseRecordLog, self._records).first_records(positions) if positions else {}
+
+    def inventory(self) -> tuple[list[str], dict[str, DatabaseId]]:
+        with self._using:
+            return cast(DatabaseRecordLog, self._records).inventory()
+
+    def blank(self, partition: Partition, topic_id: str, headers: Mapping[int, Headers]) -> None:
+        with self._using:
+            cast(DatabaseRecordLog, self._records).blank(partition, topic_id, headers)
 
     def expire(self, keep_going: Callable[[], bool]) -> None:
         with closing(self.open_records()) as records:

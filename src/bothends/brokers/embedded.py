@@ -57,6 +57,7 @@ PROBE_BYTES = 256 * 1024
 _PROBE = "insert into meta values ('probe', hex(randomblob(?))) on conflict (name) do update set value = excluded.value"
 _NOTE_KEEP = "insert into meta values ('keep_s', ?1) on conflict (name) do update set value = ?1 where value <> ?1"
 _OPEN_TIMEOUT_S = 2.0
+_BLANK_TIMEOUT_S = 30.0
 _ASK_EVERY_S = 0.01
 
 Ends = Mapping[Partition, tuple[str, int]]
@@ -382,6 +383,24 @@ class SqliteRecordLog(SqlConsumerGroupStore):
                 more = self._trim(connection, topic, number, last + 1) or more
         return more
 
+    # Erasing
+
+    def inventory(self) -> tuple[list[str], dict[str, DatabaseId]]:
+        with self._file.reading() as connection:
+            topics = [name for (name,) in connection.execute("select name from topics")]
+            return topics, {group: DatabaseId(*owner) for group, *owner in connection.execute("select * from owners")}
+
+    def blank(self, partition: Partition, topic_id: str, headers: Mapping[int, Headers]) -> None:
+        with self._file.writing(_BLANK_TIMEOUT_S) as connection:
+            connection.execute("pragma secure_delete = on")
+            connection.executemany(
+                "update records set key = null, value = null, headers = ? "
+                "where topic = (select id from topics where log = ?) and number = ? and offset = ?",
+                [(_pack(replaced), topic_id, partition.number, offset) for offset, replaced in headers.items()],
+            )
+        with self._file.reading() as connection:
+            connection.execute("pragma wal_checkpoint(truncate)")  # the write-ahead log has the old pages
+
     # Groups
 
     def _run[T](self, steps: Steps[T]) -> T:
@@ -414,8 +433,8 @@ class SqliteRecordLog(SqlConsumerGroupStore):
 
 
 class EmbeddedBroker(LogBroker):
-    """A broker that keeps its log in a SQLite file. Implements ``Broker`` and ``ExpiresRecordsOnRequest``. The module's
-    docstring describes the URL."""
+    """A broker that keeps its log in a SQLite file. Implements ``Broker``, ``BlanksRecords`` and ``ExpiresRecordsOnRequest``.
+    The module's docstring describes the URL."""
 
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url)
@@ -431,6 +450,14 @@ class EmbeddedBroker(LogBroker):
 
     def open_records(self) -> SqliteRecordLog:
         return SqliteRecordLog(self._path, self._keep_s, self._watcher)
+
+    def inventory(self) -> tuple[list[str], dict[str, DatabaseId]]:
+        with closing(self.open_records()) as log:
+            return log.inventory()
+
+    def blank(self, partition: Partition, topic_id: str, headers: Mapping[int, Headers]) -> None:
+        with closing(self.open_records()) as log:
+            log.blank(partition, topic_id, headers)
 
     def keeps_read_s(self) -> float | None:
         return self._keep_s

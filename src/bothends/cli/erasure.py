@@ -1,4 +1,4 @@
-"""``erase``: removes the content of keys from all tables."""
+"""``erase``: removes the content of keys from all tables and brokers."""
 
 from __future__ import annotations
 
@@ -18,17 +18,23 @@ from bothends.cli.options import AppOption, By, Json, Reason, Yes
 from bothends.cli.output import CliUsageError, as_json, ask, complain, echo, note_open_calls, progress, say, table
 from bothends.core.display import amount, parse, shown
 from bothends.engine.repairs.audit import consumer_row
-from bothends.features.erasure import removal
-from bothends.features.erasure.out_of_reach import UnerasedDataLocation, out_of_reach
-from bothends.features.erasure.search import NEWEST, ErasureKeySearch
-from bothends.features.erasure.survey import ErasureSearchResult, KeysToErase, TaskCallMentioningKey, UnhandledMessageToErase
+from bothends.features.erasure.procedure import KeyErasure
+from bothends.features.erasure.result import (
+    CausedEventWithOwnKey,
+    ErasedRowCount,
+    ErasureResult,
+    TaskCallMentioningKey,
+    UnerasedDataLocation,
+    UnhandledMessageToErase,
+)
+from bothends.features.erasure.search import ErasureKeySearch
+from bothends.features.erasure.survey import ErasureSearchResult, KeysToErase
 
-KEYS_MAX = 100_000
 _FILE_MAX = 32 * 1024 * 1024
 _NAMED_MAX = 100
-_CALLS_LEFT = 3
-"""The exit status if Django task calls contain one of the keys. Unlike with status 1, running the command again does not
-help."""
+_DATA_LEFT = 3
+"""The exit status if data remains about which the operator must decide. Unlike with status 1, running the same command again
+does not help."""
 
 
 def erase(
@@ -51,12 +57,24 @@ def erase(
             help="Also erase messages that are unpublished, scheduled, unread, parked or dead. They will never be handled.",
         ),
     ] = False,
-    newest: Annotated[
-        int,
+    keep_topic: Annotated[
+        list[str] | None,
+        typer.Option("--keep-topic", help="Leave the events of this topic as they are, such as invoices. Can be repeated."),
+    ] = None,
+    shared: Annotated[
+        bool,
         typer.Option(
-            "--newest", min=1, help="How many of the newest records to read from each partition, to find the keys' event IDs."
+            "--shared",
+            help="Blank the records in a PostgreSQL or embedded broker even if other applications read from it. "
+            "They lose the events that they have not read.",
         ),
-    ] = NEWEST,
+    ] = False,
+    newest: Annotated[
+        int | None,
+        typer.Option(
+            "--newest", min=1, help="Read only this many of the newest records of each partition. By default, all are read."
+        ),
+    ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be erased, and change nothing.")] = False,
     app: AppOption = None,
     by: By = None,
@@ -66,80 +84,74 @@ def erase(
 ) -> None:
     """Erase the data stored for a key, such as a customer's ID.
 
-    This removes the bodies, headers, errors and results of the keys' messages from all bothends tables, and lists the other
-    places where data may remain.
+    This removes the bodies, headers, errors and results of the keys' messages, and of the events without a key that they have
+    caused, from all bothends tables and from a PostgreSQL or embedded broker. It lists the other places where data may remain.
 
-    Exits with status 1 if a key has unhandled messages or the erasure is incomplete, and with status 3 if the arguments or the
-    result of a Django task contain a key.
+    Exits with status 1 if a key has unhandled messages or the erasure must be repeated, and with status 3 if data remains that
+    needs your decision, such as a task call that contains a key.
     """
-    target = _build_target([*(key or ()), *(() if keys_from is None else _read_keys(keys_from))], topic)
-    who = actor(by, reason)
-    with console(app) as app_console:
-        with progress("searching", None) as advance:
-            search = ErasureKeySearch(app_console, target, newest, advance)
-            survey = search.survey()
-        left = survey
-        given_up: list[UnhandledMessageToErase] = []
-        problem = _find_obstacle(survey, may_give_up=unhandled)
-        proceeds = problem is None and not dry_run
-        if not json:
-            _show_rows(survey)
-        note_open_calls(_find_open_calls(app_console, survey))
-        if proceeds and (survey.counts() or survey.unhandled):
-            ask(_question(target, survey), yes)
-            with progress("erasing", None) as search.advance:
-                given_up, left = removal.erase(search, survey, who)
-            problem = _find_remains(left)
-        problem = problem or _find_unread_topic(search)
-        places = out_of_reach(search, has_erased=proceeds)
-    calls = list(left.calls.values())
-    unseen = [str(shown(target_key)) for target_key in target.keys if target_key not in search.seen]
-    if json:
-        as_json(
-            {
-                "key": shown(next(iter(target.keys))) if len(target.keys) == 1 else None,
-                "not_found": unseen,
-                "topic": topic,
-                "dry_run": dry_run,
-                "erased": proceeds and problem is None and not calls,
-                "rows": _list_rows(survey),
-                "given_up": [message._asdict() for message in given_up],
-                "unhandled": [message._asdict() for message in left.unhandled],
-                "task_calls": [call._asdict() for call in calls],
-                "out_of_reach": [place._asdict() for place in places],
-            }
-        )
-    else:
-        _show_unhandled("still unhandled:", left.unhandled if left is not survey else [])
-        if problem is None:
-            if survey.counts() or survey.unhandled or not calls:
-                echo(_describe_outcome(target, survey, len(survey.unhandled if dry_run else given_up), dry_run=dry_run))
-            _show_unseen(unseen if len(unseen) < len(target.keys) else [])
-            _show_places(places)
-        _show_calls(calls)
-    _exit_unless_erased(problem, calls)
-
-
-def _build_target(keys: Sequence[str], topic: str | None) -> KeysToErase:
+    keys = [*(key or ()), *(() if keys_from is None else _read_keys(keys_from))]
     if not keys:
         raise CliUsageError("no key was given; use --key KEY, or --keys-from FILE")
-    if "" in keys or topic == "":
-        raise CliUsageError("--key and --topic cannot be empty; write the empty key as base64:")
-    if len(keys) > KEYS_MAX:
-        raise CliUsageError(f"{len(keys):,} keys are too many, so nothing was erased; pass at most {KEYS_MAX:,} at a time")
-    return KeysToErase(map(parse, keys), topic)
+    if "" in keys:
+        raise CliUsageError("--key cannot be empty; write the empty key as base64:")
+    target = KeysToErase(map(parse, keys), topic, keep_topic or ())
+    with console(app) as app_console:
+        with progress("searching", None) as advance:
+            search = ErasureKeySearch(app_console, target, newest, advance, shared=shared)
+            erasure = KeyErasure(search, unhandled=unhandled, dry_run=dry_run)
+        if not json:
+            _show_rows(erasure)
+        note_open_calls(_find_open_calls(app_console, erasure.found))
+        if erasure.has_work:
+            ask(_question(target, erasure), yes)
+            with progress("erasing", None) as advance:
+                erasure.carry_out(actor(by, reason), advance)
+        result = erasure.result()
+    if json:
+        as_json(_as_document(target, result, dry_run=dry_run))
+    else:
+        _show_result(target, erasure, result, dry_run=dry_run)
+    for problem in result.problems:
+        complain(problem.what, problem.fix)
+    if result.problems:
+        raise typer.Exit(_DATA_LEFT if _has_run(result) else 1)
 
 
-def _exit_unless_erased(problem: tuple[str, str] | None, calls: Sequence[TaskCallMentioningKey]) -> None:
-    if problem is not None:
-        complain(*problem)
-        raise typer.Exit(1)
-    if calls:
-        complain(
-            f"not erased: {amount(len(calls), 'Django task call')} with a key in the arguments or the result",
-            "the text may match by coincidence; review the listed calls, and erase the relevant ones with --key ID",
-        )
-        raise typer.Exit(_CALLS_LEFT)
+def _has_run(result: ErasureResult) -> bool:
+    """Returns whether the erasure has done all that it can do with these options."""
+    return all(problem.is_lasting for problem in result.problems)
+
+
+def _as_document(target: KeysToErase, result: ErasureResult, *, dry_run: bool) -> dict[str, object]:
+    return {
+        "key": shown(next(iter(target.keys))) if len(target.keys) == 1 else None,
+        "not_found": result.not_found,
+        "topic": target.topic,
+        "dry_run": dry_run,
+        "erased": result.erased,
+        "problems": [problem._asdict() for problem in result.problems],
+        "rows": _list_rows(result.rows),
+        "given_up": [message._asdict() for message in result.given_up],
+        "unhandled": [message._asdict() for message in result.unhandled],
+        "task_calls": [call._asdict() for call in result.task_calls],
+        "caused": [event._asdict() for event in result.caused],
+        "out_of_reach": [place._asdict() for place in result.out_of_reach],
+    }
+
+
+def _show_result(target: KeysToErase, erasure: KeyErasure, result: ErasureResult, *, dry_run: bool) -> None:
+    found = erasure.found
+    _show_unhandled("still unhandled:", result.unhandled if erasure.has_work else [])
+    if _has_run(result):
+        if not found.is_empty or not result.problems:
+            echo(_describe_outcome(target, found, len(found.unhandled if dry_run else result.given_up), dry_run=dry_run))
+        _show_unseen(result.not_found if len(result.not_found) < len(target.keys) else [])
+        _show_places(result.out_of_reach)
+    _show_left("task calls that were not erased:", result.task_calls)
+    _show_left(
+        "caused events with another key, which were not erased:", sorted(result.caused, key=lambda one: not one.contains)
+    )
 
 
 def _read_keys(path: Path) -> list[str]:
@@ -165,43 +177,8 @@ def _read_keys(path: Path) -> list[str]:
     return [line for line in lines if line]
 
 
-def _find_obstacle(survey: ErasureSearchResult, *, may_give_up: bool) -> tuple[str, str] | None:
-    """Returns the error and its fix if unhandled messages prevent the erasure, otherwise None."""
-    stuck = [message for message in survey.unhandled if message.stuck]
-    if may_give_up and stuck:
-        return f"nothing was erased: {amount(len(stuck), 'message')} cannot be abandoned right now", str(stuck[0].stuck)
-    if not may_give_up and survey.unhandled:
-        return (
-            f"nothing was erased: found {amount(len(survey.unhandled), 'unhandled message')}",
-            "wait until they are handled, or add --unhandled to erase them without handling them",
-        )
-    return None
-
-
-def _find_remains(left: ErasureSearchResult) -> tuple[str, str] | None:
-    if not left.counts() and not left.unhandled:
-        return None
-    return (
-        "the erasure is not complete: a relay, a worker or the application changed the data in the meantime",
-        "run this command again",
-    )
-
-
-def _find_unread_topic(search: ErasureKeySearch) -> tuple[str, str] | None:
-    for scanned in search.topics.values():
-        if scanned.error is not None:
-            return (
-                f"the erasure may not be complete: the event IDs in topic {scanned.topic} cannot be read ({scanned.error})",
-                "run this command again when the broker is available",
-            )
-    return None
-
-
-def _list_rows(survey: ErasureSearchResult) -> list[dict[str, object]]:
-    return [
-        {"service": service, "table": name, "topic": topic, "count": count}
-        for (service, name, topic), count in survey.counts().items()
-    ]
+def _list_rows(rows: Sequence[ErasedRowCount]) -> list[dict[str, object]]:
+    return [{"service": service, "table": name, "topic": topic, "count": count} for service, name, topic, count in rows]
 
 
 def _name(target: KeysToErase) -> str:
@@ -220,8 +197,9 @@ def _find_open_calls(app_console: AdminSession, survey: ErasureSearchResult) -> 
     return calls
 
 
-def _question(target: KeysToErase, survey: ErasureSearchResult) -> str:
-    topics = ", ".join(sorted({row.topic for row in survey.rows}))
+def _question(target: KeysToErase, erasure: KeyErasure) -> str:
+    survey = erasure.found
+    topics = ", ".join(sorted({row.topic for row in erasure.rows if row.topic}))
     giving_up = f", and abandon {amount(len(survey.unhandled), 'unhandled message')}" if survey.unhandled else ""
     return f"Permanently erase {_name(target)}{f' in {topics}' if topics else ''}{giving_up}?"
 
@@ -229,7 +207,7 @@ def _question(target: KeysToErase, survey: ErasureSearchResult) -> str:
 def _describe_outcome(target: KeysToErase, survey: ErasureSearchResult, given_up: int, *, dry_run: bool) -> str:
     named = _name(target) + (f" of {target.topic}" if target.topic else "")
     rows = amount(survey.counts().total(), "row")
-    if not survey.counts() and not survey.unhandled:
+    if survey.is_empty:
         return f"found no data for {named}: check the spelling, or the data was already erased or purged"
     giving_up = f", and {amount(given_up, 'unhandled message')} given up" if given_up else ""
     if late := len(survey.unhandled) - given_up:
@@ -237,10 +215,10 @@ def _describe_outcome(target: KeysToErase, survey: ErasureSearchResult, given_up
     return f"{named}: {rows} {'would be erased' if dry_run else 'erased'}{giving_up}"
 
 
-def _show_rows(survey: ErasureSearchResult) -> None:
-    if rows := _list_rows(survey):
+def _show_rows(erasure: KeyErasure) -> None:
+    if rows := _list_rows(erasure.rows):
         table(("service", "table", "topic", "count"), rows)
-    _show_unhandled("unhandled:", survey.unhandled)
+    _show_unhandled("unhandled:", erasure.found.unhandled)
 
 
 def _show_unhandled(title: str, unhandled: Sequence[UnhandledMessageToErase]) -> None:
@@ -258,11 +236,11 @@ def _show_unseen(keys: Sequence[str]) -> None:
         _show_rest(len(keys))
 
 
-def _show_calls(calls: Sequence[TaskCallMentioningKey]) -> None:
-    if calls:
-        say("Django task calls that were not erased:")
-        table(TaskCallMentioningKey._fields, [call._asdict() for call in calls[:_NAMED_MAX]])
-        _show_rest(len(calls))
+def _show_left(title: str, messages: Sequence[TaskCallMentioningKey] | Sequence[CausedEventWithOwnKey]) -> None:
+    if messages:
+        say(title)
+        table(messages[0]._fields, [message._asdict() for message in messages[:_NAMED_MAX]])
+        _show_rest(len(messages))
 
 
 def _show_rest(count: int) -> None:

@@ -138,6 +138,14 @@ class BrokerTableClient(Protocol):
     def expire(self) -> bool:
         """Removes some expired records, of any topic. Returns whether more can be removed at once."""
 
+    def inventory(self) -> tuple[list[str], dict[str, str]]:
+        """Returns the names of all topics, and the database that owns each consumer group. Raises PublishError with the reason
+        ``denied`` if this role cannot ``blank`` records."""
+
+    def blank(self, topic_id: str, number: int, headers: Mapping[int, bytes]) -> None:
+        """Removes key and value from the records of partition ``number`` at the offsets in ``headers``, and replaces their
+        headers, in one transaction."""
+
     def owner(self, group: str, database: str, *, adopt: bool) -> str: ...
 
     def owners(self, groups: Mapping[str, str]) -> dict[str, str]:

@@ -63,6 +63,8 @@ RETIRED: Final = "retired:"
 """Followed by an event type. The timestamped row says that a consumer with a handler for it was removed."""
 POSITION: Final = "position:"
 """Followed by a forgotten consumer's name. The timestamped row says where it stopped."""
+ERASED: Final = "erased:"
+"""Followed by ``TOPIC:HASH``. The row holds a JSON list with the ids of erased events whose records the topic still has."""
 
 # Prefixes that a consumer's number follows. These rows are removed with the consumer: see ``consumer_patterns``.
 

@@ -351,12 +351,13 @@ def test_a_later_copy_of_an_event_from_before_the_start_stays_a_duplicate(ends, 
     assert (replayed(ends), ends.dead()) == (["b1", "c1"], [])
 
 
-def test_an_erasure_and_a_replay_warn_of_each_other(ends):
-    first_run(ends, "a1")
-    assert "a replay of stock.count" in ends("erase", "--key", "a", "--yes")
+def test_a_replay_leaves_out_an_erased_key(ends):
+    first_run(ends, "a1", "b1")
+    ends("erase", "--key", "a", "--yes")
     again(ends, "--dry-run")
-    assert "bothends erase" in ends.err
     assert "counted twice" in ends.err
+    again(ends)
+    assert replayed(ends) == ["b1"]
 
 
 def test_an_operators_pause_outlasts_a_replay(ends, monkeypatch):

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Mapping, Sequence
 
+from bothends.base.codecs import erased
 from bothends.base.events import TYPE_MAX
 from bothends.brokers.contract import Partition
 from bothends.core.consuming import DeliveryOutcome
@@ -62,6 +63,7 @@ class OutcomeCounts:
             for delivery in deliveries
             if delivery.message is not None and (delivery.handler is not None or delivery.decoded is DecodeStatus.IGNORE)
         }
+        handlers.pop(erased.TYPE, None)
         for name, handler in handlers.items():
             printable = (name if name.isprintable() else ascii(name))[:TYPE_MAX]
             if handler is None:

@@ -40,6 +40,7 @@ from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.common.sequences import after_absence
 from bothends.stores.consumers import StoredConsumer, by_name, has_inbox_rows, recorded
 from bothends.stores.coverage import LostOffsetReplayRange, has_unverified_events, note_no_inbox, note_recovery, recoveries
+from bothends.stores.erasure import erased_ids
 from bothends.stores.inbox_types import ConsumerRow
 from bothends.stores.kept_positions import KeptPosition
 from bothends.stores.operations import replay_rows
@@ -205,7 +206,8 @@ def register(
             inherited = upgrade.inherited()
         periods = HandlerActivePeriodRecorder(store.admin, consumer, prefix, known, rows)
         periods.read_broker_positions(broker, group, start, connection)
-        record = partial(_record_consumer, consumer, store, prefix, database.id, adopt, find, periods, kept)
+        new_topics = set(consumer.topics).difference(known.topics if known else ())
+        record = partial(_record_consumer, consumer, store, prefix, database.id, adopt, find, periods, kept, new_topics)
         # A consumer that takes a new name must see the other registrations, because one of them may take the same row.
         keeps_name = not consumer.aliases if known is None else known.name == name
         row = start.write(StartStage.REGISTER, partial(record, is_alone=False), connection) if keeps_name else None
@@ -231,6 +233,7 @@ def _record_consumer(
     find: Callable[[list[StoredConsumer]], StoredConsumer | None],
     periods: HandlerActivePeriodRecorder,
     kept: KeptPosition | None,
+    new_topics: Collection[str],
     *,
     is_alone: bool,
 ) -> Steps[ConsumerRow]:
@@ -252,6 +255,8 @@ def _record_consumer(
         if not consumer.sets_start:
             yield from kept_positions.hand_over(store.admin, kept, row.id)
         yield from kept_positions.delete(store.admin, kept)
+    if new_topics and consumer.inbox:
+        yield from erased_ids.discard_for(store.admin, row.id, new_topics)
     if consumer.topics:
         yield from periods.record_periods(row.id, is_alone=is_alone)
         yield from worker_types.note_first_starts(store.admin, store.inbox, row.id, consumer.handlers)

@@ -13,13 +13,13 @@ from bothends.admin.console import AdminDatabase
 from bothends.admin.keys import ConsumerReplyOutboxPair, answer, receiver_of
 from bothends.base.codecs import erased
 from bothends.engine.repairs.dead_letters import letter_of, mark_discarded, release_held_key
+from bothends.features.erasure.result import UnhandledMessageToErase
 from bothends.features.erasure.search import ErasureKeySearch, is_gone
 from bothends.features.erasure.survey import (
     DecodedEventToErase,
     ErasableMessageRow,
     ErasureConsumerAndDatabase,
     ErasureSearchResult,
-    UnhandledMessageToErase,
     chunks,
     grouped,
 )

@@ -1,7 +1,6 @@
 """Reports where the content of an erased key remains, and for how long."""
 
 from collections.abc import Iterator
-from typing import NamedTuple
 
 from bothends.admin.console import AdminDatabase
 from bothends.base.config.resolving import need_source
@@ -9,21 +8,12 @@ from bothends.brokers.contract import KeepsUnreadRecords
 from bothends.core.retention import CHECK_S
 from bothends.core.times import rfc3339
 from bothends.errors import ConfigError, PublishError
+from bothends.features.erasure.result import UnerasedDataLocation
 from bothends.features.erasure.search import ErasureKeySearch
 from bothends.features.erasure.topic_search import ErasureTopicSearch
 from bothends.stores.lost_events.kept_events import now_s
 
 _DAY_S = 86_400.0
-
-
-class UnerasedDataLocation(NamedTuple):
-    """A place where erased content may remain, such as a broker's topic or a backup, and for how long."""
-
-    what: str
-    lasts: str
-    topic: str | None = None
-    until: str | None = None
-    """The time by which the content is gone (RFC 3339), if the broker's settings determine one."""
 
 
 def out_of_reach(search: ErasureKeySearch, *, has_erased: bool) -> list[UnerasedDataLocation]:
@@ -41,14 +31,21 @@ def out_of_reach(search: ErasureKeySearch, *, has_erased: bool) -> list[Unerased
     consumers = [consumer for service in search.console.app.services for consumer in service.consumers.values()]
     if any(consumer.sequenced for consumer in consumers):
         places.append(UnerasedDataLocation("the key and its version in the table sequences", "until the consumer is forgotten"))
+    staying = {topic.topic for topic in search.topics.values() if topic.matches and topic.access.blanker is None}
     for consumer in consumers:
-        if consumer.replayable:
-            what = f"the data that a replay of {consumer.name} would write to your tables again"
-            places.append(UnerasedDataLocation(what, "as long as the broker has the events; erase it again after a replay"))
+        if not consumer.inbox and staying.intersection(consumer.topics):
+            what = f"the data that {consumer.name}, which has no inbox, would write again after a reset or a first start"
+            places.append(UnerasedDataLocation(what, "as long as the broker has the events"))
+    if any(topic.has_key and topic.access.blanker for topic in search.topics.values()):
+        what = "old versions of the blanked records in the broker's files and write-ahead log"
+        places.append(UnerasedDataLocation(what, "until their space is used again"))
+    places += [
+        UnerasedDataLocation(f"all events in {name}", "they were to be kept", name) for name in sorted(search.target.kept)
+    ]
     return [
         *places,
         UnerasedDataLocation(
-            "calls of Django tasks whose arguments do not contain the key, and all calls of Celery tasks",
+            "calls of Django and Celery tasks that do not contain the key as text, and what Celery itself stores",
             "until they are purged, or erased by their ids",
         ),
         UnerasedDataLocation("ids of messages, and names of ctx.once calls", "until they are purged"),
@@ -63,19 +60,16 @@ def out_of_reach(search: ErasureKeySearch, *, has_erased: bool) -> list[Unerased
         UnerasedDataLocation("results given with --effect to a redrive job that is still running", "until they are purged"),
         UnerasedDataLocation("backups, replicas' archives, logs and traces", "by their own retention"),
         UnerasedDataLocation(
-            "your own tables, events with another key or none, and other applications' databases", "until you erase them there"
+            "your own tables, events with another key or an unknown cause, and other applications' databases",
+            "until you erase them there",
         ),
     ]
 
 
 def _of_topic(search: ErasureKeySearch, topic: ErasureTopicSearch, at_s: float) -> Iterator[UnerasedDataLocation]:
     name = topic.topic
-    if topic.is_cut:
-        yield UnerasedDataLocation(
-            f"results of inbox.add and of earlier releases for older events in {name}",
-            "until purged; --newest reads further back",
-            name,
-        )
+    if any(not record.names for record in topic.matches.values()) and topic.access.blanker is None:
+        yield UnerasedDataLocation(f"records without an id in {name}", "a new consumer or a reset still reads them", name)
     if topic.readers and not topic.is_log and topic.error is None:
         yield UnerasedDataLocation(
             f"events in {name} that are no longer in any table, since a queue cannot be searched",
@@ -83,7 +77,8 @@ def _of_topic(search: ErasureKeySearch, topic: ErasureTopicSearch, at_s: float) 
             name,
         )
     may_have_key = topic.has_key or topic.is_cut or not topic.is_log or name in search.topics_of_rows
-    if may_have_key and not topic.is_missing:
+    is_blanked = topic.access.blanker is not None and topic.is_log and not topic.is_cut
+    if may_have_key and not topic.is_missing and not is_blanked:
         lasts, keep_s = _retention(topic)
         until = None if keep_s is None else rfc3339(at_s + keep_s)
         yield UnerasedDataLocation(f"the broker's records in {name}", lasts, name, until)

@@ -24,32 +24,39 @@ from bothends.core import consequences
 from bothends.core.display import shown
 from bothends.core.lanes import LANES, lane
 from bothends.core.message_names import CELERY_CALL_HEADER, CELERY_TOPICS
-from bothends.engine.relay.records import BODY, ID, KEY, SOURCE, TOPIC, added_at, rows_to_records
+from bothends.engine.relay.records import BODY, HEADERS, ID, KEY, SOURCE, TOPIC, added_at, rows_to_records
 from bothends.engine.repairs.errors import OperatorCommandRefused
-from bothends.features.erasure.calls import TaskCallErasureSearch
+from bothends.errors import ConfigError
+from bothends.features.erasure.broker_access import BrokerBlankingAccess, blanking_access
+from bothends.features.erasure.calls import KeyTextSearch
+from bothends.features.erasure.causes import CausationGraph, fingerprint
+from bothends.features.erasure.result import CausedEventWithOwnKey, State, TaskCallMentioningKey, UnhandledMessageToErase
 from bothends.features.erasure.survey import (
     DecodedEventToErase,
     ErasableMessageRow,
+    ErasableTopicRecords,
     ErasureConsumerAndDatabase,
     ErasureSearchResult,
     KeysToErase,
-    State,
-    TaskCallMentioningKey,
-    UnhandledMessageToErase,
     call_of,
     chunks,
+    envelope_of,
     grouped,
+    is_keyless,
     name_of,
 )
 from bothends.features.erasure.topic_search import ErasureTopicSearch
 from bothends.message import Record, RecordPosition
+from bothends.service import Service
 from bothends.stores.celery_calls.discarding import erasable_calls
 from bothends.stores.common import tasks
 from bothends.stores.common.parked_messages import Name
 from bothends.stores.consumers import StoredConsumer, recorded
 from bothends.stores.coverage import answered
-from bothends.stores.erasure import erased_rows, key_search
+from bothends.stores.erasure import erased_ids, erased_rows, key_search
 from bothends.stores.erasure.key_search import (
+    CAUSE,
+    CausalLink,
     DigestTable,
     ErasableEventRow,
     ErasureCriteria,
@@ -64,10 +71,10 @@ from bothends.stores.sagas import operations
 from bothends.stores.sagas.instance import instance_of
 from bothends.stores.steps import Steps
 
-NEWEST = 1_000_000
 ROWS_MAX = 1_000_000
 _EVENT_TABLES: tuple[EventTable, ...] = ("timers", "outbox", "delayed", "held")
 _RECEIVED_TABLES: tuple[ReceivedTable, ...] = ("parked", "dead_letters")
+_ATTRIBUTES = HEADERS - 1
 _STATES: dict[str, State] = {"unpublished": "unpublished", "scheduled": "scheduled", "dead": "dead"}
 
 _RELAY = "a relay may be sending it; wait until it is published, or stop the relays"
@@ -81,6 +88,9 @@ _SAGA = (
 )
 _AT_CELERY = "Celery's broker or one of its workers has the call; wait until it has ended, or revoke its task"
 _FOREIGN = "its consumer belongs to another application; name its topic with --topic"
+
+_CELERY_RESULTS = f"{CELERY_TOPICS}results"
+"""Stands for the topic of a Celery call of which only the return value is left."""
 
 _Belongs = Callable[[Record, str], bool]
 
@@ -97,7 +107,13 @@ class ErasureKeySearch:
     erasing removes their link to the keys. ``advance`` is called after each part of a table and each page of a topic."""
 
     def __init__(
-        self, console: AdminSession, target: KeysToErase, newest: int, advance: Callable[[], object] = lambda: None
+        self,
+        console: AdminSession,
+        target: KeysToErase,
+        newest: int | None,
+        advance: Callable[[], object] = lambda: None,
+        *,
+        shared: bool = False,
     ) -> None:
         self.console = console
         self.target = target
@@ -110,8 +126,14 @@ class ErasureKeySearch:
         """The topics that the key's rows and their replies belong to."""
         self.seen: set[bytes] = set()
         """The keys that were found in a row, a digest or a record. The others may be misspelt."""
+        self.graph = CausationGraph()
         self._newest = newest
-        self._calls = TaskCallErasureSearch(target.keys)
+        self._shared = shared
+        self._access: dict[str, BrokerBlankingAccess] = {}
+        self._used_topics: dict[Service, list[str]] = {}
+        self._with_own_key: dict[Name, CausedEventWithOwnKey] = {}
+        self._added: set[tuple[AdminDatabase, str, Ref, Name]] = set()
+        self._calls = KeyTextSearch(target.keys)
         self._keys_by_id: dict[str, bytes] = {}
         self._names: dict[Name, None] = {}
         self._requests: set[Name] = set()
@@ -138,23 +160,35 @@ class ErasureKeySearch:
 
     def survey(self) -> ErasureSearchResult:
         """Searches all tables and topics, and returns what they hold of the keys. Raises OperatorCommandRefused for more than
-        ``ROWS_MAX`` rows."""
+        ``ROWS_MAX`` rows, and ConfigError if a topic to keep is unknown."""
+        survey = self._search_once()
+        while self._add_topics():  # a caused event or a reply has led to a further topic
+            survey = self._search_once()
+        return survey
+
+    def _search_once(self) -> ErasureSearchResult:
         self._survey = survey = ErasureSearchResult()
         self._published = []
+        self._added = set()
         wanted = ErasureCriteria(self.target.keys, _marker_of(self.target))
         for database in self.databases:
             self._add_consumers(database)
         for database in self.databases:
             self._search_events(database, wanted, self.target.has)
             self._search_debezium(database)
-        unread = self._search_topics()
-        self._add_unread([*unread, *self._find_owed()])
-        self._add_unread_calls()
+        self._add_topics()
+        self._check_kept_topics()
+        for search in self.topics.values():
+            search.read(self.target, self._calls, self.graph, self._newest, self._note_message, self.advance)
+        self._add_unread_events()
         for database in self.databases:
             self._search_received(database, wanted, self.target.has)
+            self._search_digests(database)
+        self._search_caused()
+        for database in self.databases:
             self._search_tasks(database, wanted)
             self._search_celery_calls(database)
-            self._search_digests(database)
+            self._search_celery_content(database, wanted)
         if self._requests:
             self._search_replies()
         survey.names = list(self._names)
@@ -165,6 +199,13 @@ class ErasureKeySearch:
             self._search_mentions(database)
         distinct = dict.fromkeys(survey.unhandled)
         survey.unhandled = [message._replace(key=shown(self._keys_by_id.get(message.id))) for message in distinct]
+        survey.calls = {
+            id: call
+            for id, call in survey.calls.items()
+            if id not in self.target.caused and id.encode() not in self._failed_calls
+        }
+        survey.caused = [event for name, event in self._with_own_key.items() if name not in self._names]
+        self._add_records()
         return survey
 
     def _scan(self, database: AdminDatabase, scan: ErasureTableScan) -> Iterator[Sequence[Ref]]:
@@ -189,7 +230,7 @@ class ErasureKeySearch:
             self._keys_by_id[id] = key
 
     def _note_call(self, call: TaskCallMentioningKey | None) -> None:
-        if call is not None and self.target.topic in (None, call.topic) and call.id.encode() not in self.target.keys:
+        if call is not None and self.target.covers(call.topic) and call.id.encode() not in self.target.keys:
             self._survey.calls[call.id] = call
             self._check_size()
 
@@ -206,13 +247,15 @@ class ErasureKeySearch:
         self._check_size()
 
     def _check_size(self) -> None:
-        if max(len(self._names), len(self._survey.rows), len(self._survey.calls)) > ROWS_MAX:
+        if max(len(self._names), len(self._survey.rows), len(self._survey.calls), len(self._with_own_key)) > ROWS_MAX:
             raise OperatorCommandRefused(
                 f"more than {ROWS_MAX} events match; erase fewer keys, or one topic at a time with --topic"
             )
 
     def _add_row(self, row: ErasableMessageRow, record: Record) -> None:
-        self._survey.rows.append(row)
+        if (place := (row.database, row.table, row.ref, row.name)) not in self._added:  # a reply is found in two ways
+            self._added.add(place)
+            self._survey.rows.append(row)
         self.topics_of_rows.add(row.topic)
         self._note_message(record, [row.name])
 
@@ -231,22 +274,25 @@ class ErasureKeySearch:
         for table in _EVENT_TABLES:
             scan = key_search.event_scan(admin, table, wanted)
             for event in self._rows(database, scan, partial(key_search.event_rows, database.store, table)):
-                if (row := self._add_event(database, table, event, belongs)) is not None and not row.is_settled:
+                if (row := self._add_event(database, table, event, wanted, belongs)) is not None and not row.is_settled:
                     stuck = _RELAY if row.lane in relayed and not event.at_rest else None
                     stuck = _SLOT if table == "outbox" and has_slot else stuck
                     state = _STATES[event.state]
                     message = UnhandledMessageToErase(database.name, state, row.topic, row.name[1], stuck=stuck)
                     self._survey.unhandled.append(message)
         for event in self._rows(database, key_search.kept_scan(admin, wanted), partial(key_search.kept_rows, admin)):
-            self._add_event(database, "kept", event, belongs)
+            self._add_event(database, "kept", event, wanted, belongs)
 
     def _add_event(
-        self, database: AdminDatabase, table: str, event: ErasableEventRow, belongs: _Belongs
+        self, database: AdminDatabase, table: str, event: ErasableEventRow, wanted: ErasureCriteria, belongs: _Belongs
     ) -> ErasableMessageRow | None:
-        """Adds an event to the search result, and returns its row. Returns None if ``belongs`` rejects the event, or it has
-        another key."""
+        """Adds an event to the search result, and returns its row. Returns None if ``belongs`` rejects the event, or it is
+        not ``wanted``."""
         key = event.row[KEY]
-        if key is not None and key not in self.target.keys:
+        if wanted.by_cause is None:
+            if key is not None and key not in self.target.keys:
+                return None
+        elif table == "kept" and not wanted.by_cause(_link_of(event)):  # the other tables are filtered by their scans
             return None
         record = _record_of(event)
         name = (event.row[SOURCE], event.row[ID].decode(errors="replace"))
@@ -267,36 +313,57 @@ class ErasureKeySearch:
 
     def _search_debezium(self, database: AdminDatabase) -> None:
         for topic, _, id in database.ask(key_search.waiting_for_debezium(database.store.admin, self.target.keys)):
-            if self.target.topic in (None, topic):
+            if self.target.covers(topic):
                 self._survey.unhandled.append(UnhandledMessageToErase(database.name, "unpublished", topic, id, stuck=_DEBEZIUM))
 
     # Between producer and consumer
 
-    def _search_topics(self) -> list[DecodedEventToErase]:
-        """Searches the brokers' topics for the keys. Returns the matching records that consumers have not read."""
+    def _add_topics(self) -> bool:
+        """Adds a search for each topic that the application uses, and returns whether one was new. Any of them may have caused
+        events, whatever the target's topic is."""
         app = self.console.app
+        before = len(self.topics)
         for service in app.services:
             url = app.settings[service.name].broker_url
             if not url or not needs_broker(service):
                 continue
-            database = self.console.database(service)
-            of_rows = [row.topic for row in self._survey.rows if row.database is database]
-            consumers = service.consumers.values()
-            copies = [consumer.dead_letter_topic for consumer in consumers if self.target.topic in consumer.topics]
-            topics = [self.target.topic, *copies] if self.target.topic else [*uses(service, {}), *of_rows]
-            for topic in topics:
-                if topic and not topic.endswith(manifests.SUFFIX) and (url, topic) not in self.topics:
+            if url not in self._access:
+                self._access[url] = blanking_access(self.console, service, shared=self._shared)
+            if service not in self._used_topics:
+                self._used_topics[service] = [*uses(service, {}), *self._access[url].topics]
+            for topic in [self.target.topic, *self._used_topics[service], *sorted(self.topics_of_rows)]:
+                is_wanted = topic not in self.target.kept and (url, topic) not in self.topics
+                if topic and is_wanted and not topic.endswith(manifests.SUFFIX):
                     readers = [
                         reader
                         for reader in self._readers
                         if topic in reader.declared.topics and app.settings[reader.declared.service.name].broker_url == url
                     ]
-                    self.topics[url, topic] = ErasureTopicSearch(self.console, service, topic, readers)
-        return [
-            arrival
-            for search in self.topics.values()
-            for arrival in search.read(self.target, self._calls, self._newest, self._note_message, self.advance)
-        ]
+                    self.topics[url, topic] = ErasureTopicSearch(self.console, service, topic, readers, self._access[url])
+        return len(self.topics) > before
+
+    def _check_kept_topics(self) -> None:
+        """Refuses a topic to keep that does not exist, since its misspelt name would protect nothing."""
+        for topic in sorted(self.target.kept.difference(*self._used_topics.values())):
+            states = (self.console.answering_broker(service).topic(topic).state for service in self._used_topics)
+            if not topic.startswith(CELERY_TOPICS) and all(state == "missing" for state in states):
+                raise ConfigError(f"there is no topic {topic!r} to keep, so nothing was erased; see `bothends topics list`")
+
+    def _add_unread_events(self) -> None:
+        self._add_unread([*(arrival for search in self.topics.values() for arrival in search.unread()), *self._find_owed()])
+        self._add_unread_calls()
+
+    def _add_records(self) -> None:
+        """Adds the records to blank, and the records whose ids a database must still remember."""
+        for search in (search for search in self.topics.values() if search.matches):
+            records = list(search.matches.values())
+            if search.access.blanker is not None:
+                self._survey.to_blank.append(ErasableTopicRecords(self.console.database(search.service), search.topic, records))
+                records = [record for record in records if len(record.names) > 1]  # a replay looks for the other names too
+            for database in self.databases if records else ():
+                known = database.ask(erased_ids.names_in(database.store.admin, [search.topic]))
+                if new := [record for record in records if not known.issuperset(record.names)]:
+                    self._survey.to_remember.append(ErasableTopicRecords(database, search.topic, new))
 
     def _find_owed(self) -> list[DecodedEventToErase]:
         """Returns the published events that lie within a consumer's coverage, so that it must handle them. The broker may have
@@ -336,6 +403,66 @@ class ErasureKeySearch:
                 absent = reader.absent(source, [call.id for call in batch])
                 for call in batch:
                     self._note_call(call if call.id in absent else None)
+
+    # Caused events
+
+    def _search_caused(self) -> None:
+        """Finds the events that the keys' messages have caused. One pass over the tables collects the links, as the scan of the
+        topics has done, and a second one reads the events that they lead to."""
+        graph, kept = self.graph, self.target.kept
+        if not self._names and not graph.has_erased_before:
+            return
+
+        def collect(link: CausalLink) -> bool:
+            if link.cause is not None and link.is_keyless and link.topic not in kept:
+                graph.link(link.cause, link.id)
+            return False
+
+        def may_be_caused(link: CausalLink) -> bool:
+            return graph.depth(link.id) > 0 if link.cause is None else graph.matters(fingerprint(link.cause))
+
+        def note_caused_call(link: CausalLink) -> bool:
+            if link.cause is not None and graph.is_erased(link.cause) and link.topic not in kept:
+                self.target.caused.add(link.id)
+            return False
+
+        for database in self.databases:
+            self._search_events(database, ErasureCriteria((), CAUSE.encode(), by_cause=collect), self._is_caused)
+            self._search_received(database, ErasureCriteria((), b"", by_cause=collect), self._is_caused)
+            self._scan_celery_causes(database, collect)
+        graph.follow(id for _, id in self._names)
+        for database in self.databases:
+            self._search_events(database, ErasureCriteria((), CAUSE.encode(), by_cause=may_be_caused), self._is_caused)
+        for search in self.topics.values():
+            search.read_caused(graph, self._is_caused, self._note_message, self.advance)
+        if self.target.caused:
+            self._add_unread_events()
+        for database in self.databases:
+            self._search_received(database, ErasureCriteria((), b"", by_cause=may_be_caused), self._is_caused)
+            self._scan_celery_causes(database, note_caused_call)
+
+    def _scan_celery_causes(self, database: AdminDatabase, visit: Callable[[CausalLink], bool]) -> None:
+        def selects(id: str, queue: str, task: str, cause: str | None, _: bool) -> bool:
+            return cause is not None and visit(CausalLink(id, celery_topic(queue, task), True, cause))
+
+        list(self._scan(database, key_search.celery_call_scan(database.store.admin, b"", selects)))
+
+    def _is_caused(self, record: Record, id: str) -> bool:
+        """Returns whether a record must be erased because of its cause. ``id`` is empty if a consumer's format gives it a key.
+        A caused event with a key is only noted. If an earlier erasure has blanked its cause, that needs a key in its content,
+        so that erasing again reports the same."""
+        name, cause = envelope_of(record)
+        if cause is None or not self.graph.matters(fingerprint(cause)) or self.target.keeps(record) or erased.is_notice(record):
+            return False
+        if id and is_keyless(record):
+            if is_caused := self.graph.is_erased(cause):
+                self.target.caused.add(id)
+            return is_caused
+        key = record.key if record.key in self.target.keys else self._calls.in_body(record.value)
+        if key is not None or self.graph.is_erased(cause):
+            self._with_own_key[name] = CausedEventWithOwnKey(name[1], record.origin.topic, shown(record.key), shown(key))
+            self._check_size()
+        return False
 
     # The consumer's tables
 
@@ -379,18 +506,18 @@ class ErasureKeySearch:
     def _search_tasks(self, database: AdminDatabase, wanted: ErasureCriteria) -> None:
         admin = database.store.admin
         named = {message.id for message in self._survey.unhandled}
-        scan = key_search.task_scan(admin, wanted)
+        scan = key_search.task_scan(admin, wanted._replace(keys={*wanted.keys, *map(str.encode, self.target.caused)}))
         for source, id, topic, call, outcome in self._rows(database, scan, partial(key_search.task_calls, admin)):
             content = json.loads(call) | {"value": json.loads(outcome or "{}").get("value")}
             if content.get("erased"):
                 continue
-            if id.encode() not in self.target.keys:
+            if not self.target.is_call_to_erase(id, topic):
                 self._note_call(self._calls.in_content(id, topic, content))
-            elif self.target.topic in (None, topic) and (task := database.ask(tasks.read(database.store, source, id))):
+            elif task := database.ask(tasks.read(database.store, source, id)):
                 waits = task[1].status == "waiting"
                 self._survey.rows.append(ErasableMessageRow(database, "tasks", (source, id), topic, (source, id), not waits))
                 self._names[source, id] = None
-                self._note_key(id.encode(), id)
+                self._note_key(None if id in self.target.caused else id.encode(), id)
                 if waits and id not in named:
                     self._survey.unhandled.append(UnhandledMessageToErase(database.name, "awaited", topic, id))
 
@@ -407,9 +534,11 @@ class ErasureKeySearch:
                 lambda record, id: call_of(record) in failed and not self.target.has(record, id),
             )
         ids = [id for key in keys | failed if is_name(id := key.decode(errors="replace"))]
-        for batch in chunks(ids):
+        for batch in chunks(list(self.target.caused.union(ids))):
             for call in database.ask(erasable_calls(database.store.admin, batch)):
                 topic = celery_topic(call.queue, call.task)
+                if topic in self.target.kept:
+                    continue
                 is_settled = call.state in ("dead", "ended")  # a dead call is unhandled only through its dead letter
                 self._survey.rows.append(
                     ErasableMessageRow(database, "celery_calls", (call.id,), topic, ("", call.id), is_settled)
@@ -424,6 +553,25 @@ class ErasureKeySearch:
                         UnhandledMessageToErase(database.name, state, topic, call.id, stuck=_AT_CELERY)
                     )
         self._survey.linked |= {row.name for row in self._survey.rows[before:]}
+
+    def _search_celery_content(self, database: AdminDatabase, wanted: ErasureCriteria) -> None:
+        """Finds the Celery calls that have a key in their message or in their stored return value, and the return values of
+        the calls to erase."""
+        admin = database.store.admin
+        scan = key_search.celery_call_scan(admin, wanted.marker, lambda *columns: bool(columns[-1]))
+        for id, queue, task, message in self._rows(database, scan, partial(key_search.celery_messages, admin)):
+            self._note_call(self._calls.in_celery_call(id, celery_topic(queue, task), task, message))
+
+        def is_to_erase(id: str, result: bytes) -> bool:
+            if id in self.target.caused or id.encode() in self._failed_calls or id.encode() in self.target.keys:
+                return True
+            self._note_call(self._calls.in_celery_call(id, _CELERY_RESULTS, "", result))
+            return False
+
+        for row in self.consumers[database].values():
+            if row.loop and row.name.endswith(".celery") and (self.target.topic is None or self.target.caused):
+                for refs in self._scan(database, key_search.result_scan(row.id, is_to_erase)):
+                    self._names.update({(source, id): None for id, source in refs})
 
     def _search_digests(self, database: AdminDatabase) -> None:
         """Finds messages by the key digests in stored results, errors and replies, which outlive the messages. Inboxes are
@@ -456,11 +604,13 @@ class ErasureKeySearch:
         ids = {instance_of(id) for _, id in self._requests}
         refs: dict[str, Ref] = {}
         senders = {instance_of(key.decode(errors="replace")) for key in self.target.keys}
+        senders.update(map(instance_of, self.target.caused))
         read = partial(key_search.saga_instances, admin, wanted, senders)
         for (number, key), row in self._rows(database, key_search.saga_scan(admin, wanted, senders), read):
             steps = {step.name: keys for step in row.record.instance.steps if (keys := self.target.keys_of_step(row.id, step))}
             self.seen.update(*steps.values())
-            if key in self.target.keys and (topic is None or (number in sagas and topic in sagas[number].topics)):
+            topics = set(sagas[number].topics if number in sagas else ())
+            if key in self.target.keys and (topic is None or topic in topics) and topics.isdisjoint(self.target.kept):
                 self._note_key(key, row.id)
                 refs[row.id] = (number, key)
             elif steps:
@@ -476,13 +626,13 @@ class ErasureKeySearch:
         marked = database.ask(key_search.marked_calls(admin))
         mentions = [(target.by_short.get(key), mention) for key, mention in marked if key is not None]
         for refs in self._scan(database, key_search.resent_key_scan(target.by_short)):
-            of_topic = [(topic, key) for *_, topic, key in refs if target.topic in (None, topic)]
+            of_topic = [(topic, key) for *_, topic, key in refs if target.covers(topic)]
             mentions += [(target.by_short[key], RowMentioningKey("resent_keys", (topic, key))) for topic, key in of_topic]
         for id, verb, named, detail in self._rows(database, key_search.audit_scan(), partial(key_search.audit_rows, admin)):
             if verb.startswith("scheduled "):
                 digest = bytes.fromhex(detail.get("key_digest") or "")
                 mentions.append((target.key_in_digest(digest), RowMentioningKey("audit", (id, "scheduled"))))
-            elif target.topic in (None, detail.get("topic", target.topic)):
+            elif target.covers(detail.get("topic", target.topic)):
                 mentions.append((target.key_in_audit(named), RowMentioningKey("audit", (id, "keys"))))
         for key, mention in dict.fromkeys(mentions):
             if key is not None:
@@ -496,7 +646,7 @@ class ErasureKeySearch:
         def is_reply(record: Record, _: str) -> bool:
             headers = {name: value.decode(errors="replace") for name, value in record.headers}
             is_for_key = (headers.get(REQUEST_SOURCE), headers.get(REQUEST_ID)) in self._requests
-            return is_for_key and record.key is None and record.value not in (erased.REPLY.body, erased.NOT_BEGUN_REPLY.body)
+            return is_for_key and record.key is None and not erased.is_notice(record) and not self.target.keeps(record)
 
         wanted = ErasureCriteria((), REQUEST_ID.encode(), REQUEST_ID)
         before = len(self._survey.rows)
@@ -512,7 +662,7 @@ class ErasureKeySearch:
         readers = {row.name for row in self.consumers[database].values() if topic is None or topic in row.topics}
         for run in runs(self.console, database):
             among = [id for id in (run["message_id"], *run["one_of"]) if id in ids]
-            if run["consumer"] in readers and (among or run["key"] in keys):
+            if self.target.caused.intersection(among) or (run["consumer"] in readers and (among or run["key"] in keys)):
                 id = among[0] if among else run["message_id"]
                 message = UnhandledMessageToErase(database.name, "running", topic, id or "", run["consumer"], _RUNNING)
                 self._survey.unhandled.append(message)
@@ -535,7 +685,12 @@ def _marker_of(target: KeysToErase) -> bytes:
     only one and JSON does not escape it; otherwise the result is empty."""
     key, *others = target.keys
     text = key.decode(errors="replace")
-    return b"" if others or json.dumps(text, ensure_ascii=False)[1:-1].encode() != key else key
+    return b"" if others or json.dumps(text)[1:-1].encode() != key else key
+
+
+def _link_of(event: ErasableEventRow) -> CausalLink:
+    row = event.row
+    return key_search.causal_link(row[ID].decode(errors="replace"), row[TOPIC], row[KEY] is None, row[_ATTRIBUTES], None)
 
 
 def _record_of(event: ErasableEventRow) -> Record:

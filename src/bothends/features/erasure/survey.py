@@ -6,37 +6,50 @@ import re
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from bothends.admin.console import AdminDatabase
+from bothends.base.codecs.cloudevents import from_record
 from bothends.core.content_hash import key_digest
 from bothends.core.display import shown
 from bothends.core.message_names import CELERY_CALL_HEADER, CELERY_TASK_TYPE
 from bothends.engine.handling.transactions import dead_letter_topic
 from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery, with_body
-from bothends.message import Record
+from bothends.errors import ConfigError, Undecodable
+from bothends.features.erasure.result import CausedEventWithOwnKey, TaskCallMentioningKey, UnhandledMessageToErase
+from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
 from bothends.stores.common.parked_messages import Name
 from bothends.stores.common.sequences import VersionedEntityKey
 from bothends.stores.consumers import StoredConsumer
-from bothends.stores.erasure.key_search import Ref, RowMentioningKey
+from bothends.stores.erasure.key_search import CAUSE, Ref, RowMentioningKey
 from bothends.stores.lost_events import received_manifests
 from bothends.stores.rows import queue_key
 from bothends.stores.sagas.instance import SagaStepRecord, message_id
 
-State = Literal["unpublished", "scheduled", "unread", "parked", "dead", "running", "awaited"]
+KEYS_MAX = 100_000
 _CHUNK = 500
 _AUDITED_MAX = 1_000
 """The maximum length, in characters, of the target of an audit row."""
 
 
 class KeysToErase:
-    """The keys to erase, in one topic or, if ``topic`` is None, in all. A message without a key is matched by its id, as in
-    ``bothends keys``."""
+    """The keys to erase, in one topic or, if ``topic`` is None, in all but the ``kept`` topics. A message without a key is
+    matched by its id, as in ``bothends keys``. Raises ConfigError for a selection that cannot be meant."""
 
-    def __init__(self, keys: Iterable[bytes], topic: str | None = None) -> None:
+    def __init__(self, keys: Iterable[bytes], topic: str | None = None, kept: Iterable[str] = ()) -> None:
         self.keys = dict.fromkeys(keys)
         self.topic = topic
+        self.kept = frozenset(kept)
+        if not 0 < len(self.keys) <= KEYS_MAX:
+            raise ConfigError(f"{len(self.keys):,} keys were given, so nothing was erased; pass 1 to {KEYS_MAX:,} at a time")
+        if topic == "" or "" in self.kept:
+            raise ConfigError("the name of a topic cannot be empty")
+        if topic in self.kept:
+            raise ConfigError(f"the topic {topic} cannot be both erased and kept")
+        self.caused: set[str] = set()
+        """The ids of the messages without a key that the keys' messages have caused, as far as they have been found."""
+        self._kept_digests = {key_digest(b"", name)[len(key_digest(b"", None)) :] for name in self.kept}
         self.by_short = {queue_key(key): key for key in self.keys}
         """The keys by the form in which consumers store them."""
         self._by_digest = {key_digest(key, topic): key for key in self.keys}
@@ -46,10 +59,21 @@ class KeysToErase:
 
     def key_in_digest(self, digests: bytes | None) -> bytes | None:
         """Returns a key to erase whose digest is among the concatenated ``digests``, or None."""
-        for begin in range(0, len(digests or b""), self._full_digest_size):
-            if digests and (key := self._by_digest.get(digests[begin : begin + self._digest_size])) is not None:
-                return key
-        return None
+        if not digests:
+            return None
+        size = self._full_digest_size
+        parts = [bytes(digests[begin : begin + size]) for begin in range(0, len(digests), size)]
+        if any(part.endswith(kept) for kept in self._kept_digests for part in parts):
+            return None
+        return next((key for part in parts if (key := self._by_digest.get(part[: self._digest_size])) is not None), None)
+
+    def covers(self, topic: str | None) -> bool:
+        """Returns whether the keys are to be erased in this topic."""
+        return self.topic in (None, topic) and topic not in self.kept
+
+    def is_call_to_erase(self, id: str, topic: str) -> bool:
+        """Returns whether a task call is to be erased, because its id is among the keys or an erased message has caused it."""
+        return id in self.caused or (id.encode(errors="replace") in self.keys and self.covers(topic))
 
     def key_in_audit(self, target: str) -> bytes | None:
         """Returns the key that an audit row's target names, as in ``key 7 of shop.mail``, if it is one of the keys to erase."""
@@ -59,8 +83,11 @@ class KeysToErase:
     def has_topic(self, record: Record) -> bool:
         """Returns whether the record is in the topic to erase from. A copy in a dead-letter topic also counts for its original
         topic."""
-        origin = dict(record.headers).get(dead_letter_topic.ORIGIN, b"").decode(errors="replace")
-        return self.topic in (None, record.origin.topic, origin.rsplit(":", 2)[0])
+        return (self.topic is None or self.topic in _topics_of(record)) and not self.keeps(record)
+
+    def keeps(self, record: Record) -> bool:
+        """Returns whether the record is in a topic that must be kept, or is a copy from one."""
+        return bool(self.kept) and not self.kept.isdisjoint(_topics_of(record))
 
     def has(self, record: Record, id: str) -> bool:
         return self.key_of(record, id) is not None and self.has_topic(record)
@@ -75,13 +102,39 @@ class KeysToErase:
         return key if key in self.keys else None
 
     def keys_of_step(self, instance: str, step: SagaStepRecord) -> list[bytes]:
-        """Returns the keys to erase that a saga step's command or undo command has."""
+        """Returns the keys to erase that a saga step's command or undo command has. A command without a key that an
+        erased message has caused counts with its id."""
         keys = []
         for command in (step.command, step.undo):
-            if command is not None and self.topic in (None, command.topic):
-                role: Literal["do", "undo"] = "do" if command is step.command else "undo"
-                keys.append((message_id(instance, step.name, role) if command.key is None else command.key).encode())
-        return [key for key in keys if key in self.keys]
+            if command is not None:
+                id = message_id(instance, step.name, "do" if command is step.command else "undo")
+                key = (id if command.key is None else command.key).encode()
+                if id in self.caused or (key in self.keys and self.covers(command.topic)):
+                    keys.append(key)
+        return keys
+
+
+def _topics_of(record: Record) -> tuple[str, str]:
+    origin = dict(record.headers).get(dead_letter_topic.ORIGIN, b"").decode(errors="replace")
+    return record.origin.topic, origin.rsplit(":", 2)[0]
+
+
+def is_keyless(record: Record) -> bool:
+    return record.key is None and dead_letter_topic.KEY not in dict(record.headers)
+
+
+def envelope_of(record: Record) -> tuple[Name, str | None]:
+    """Returns a record's source and id, which are empty if it has none, and the id of its cause. The cause of a Celery task's
+    dead letter is its call."""
+    headers = dict(record.headers)
+    if "ce_id" in headers:
+        cause = headers.get(f"ce_{CAUSE}") or call_of(record)
+        return name_of(record), cause.decode(errors="replace") if cause else None
+    try:
+        message = from_record(record)
+    except Undecodable:
+        return ("", ""), None
+    return (message.source, message.id), message.causation_id
 
 
 def call_of(record: Record) -> bytes | None:
@@ -142,28 +195,21 @@ class ErasableMessageRow(NamedTuple):
     lane: int = 0
 
 
-class UnhandledMessageToErase(NamedTuple):
-    """A message with a key to erase that has not taken effect yet: it is unpublished, unread, parked, dead, running or
-    awaited."""
+class ErasableRecord(NamedTuple):
+    """A record at a broker that has content to erase."""
 
-    service: str
-    state: State
-    topic: str | None
-    id: str
-    consumer: str | None = None
-    stuck: str | None = None
-    """Why the message cannot be discarded now, and what to do. None if it can."""
-    key: str | None = None
-    """The key that the message belongs to, if a row or a record shows that."""
+    position: RecordPosition
+    topic_id: str
+    names: tuple[Name, ...]
+    """The sources and ids under which consumers know the event. A blanked record keeps the first."""
 
 
-class TaskCallMentioningKey(NamedTuple):
-    """The call of a Django task that has one of the keys in its arguments or its result."""
+class ErasableTopicRecords(NamedTuple):
+    """The records of one topic that an erasure must blank, or whose ids it must remember in ``database``."""
 
-    id: str
+    database: AdminDatabase
     topic: str
-    task: str
-    key: str
+    records: Sequence[ErasableRecord]
 
 
 @dataclass(slots=True)
@@ -189,12 +235,25 @@ class ErasureSearchResult:
     calls: dict[str, TaskCallMentioningKey] = field(default_factory=dict)
     """The matching task calls, by id. They are only reported, since the same text may mean something else in their
     arguments."""
+    caused: list[CausedEventWithOwnKey] = field(default_factory=list)
+    """The caused events that have a key. They are only reported too."""
+    to_blank: list[ErasableTopicRecords] = field(default_factory=list)
+    to_remember: list[ErasableTopicRecords] = field(default_factory=list)
+    """The records that stay at their brokers, and whose ids are not remembered yet."""
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether nothing is left that an erasure could change."""
+        return not self.counts() and not self.unhandled
 
     def counts(self) -> Counter[tuple[str, str, str | None]]:
-        """Returns the number of rows by service, table and topic."""
+        """Returns the number of rows and records by service, table and topic."""
         counts = Counter[tuple[str, str, str | None]]((row.database.name, row.table, row.topic) for row in self.rows)
         counts.update((database.name, mention.table, None) for database, mention in self.mentions)
         counts.update({(service, table, None): count for (service, table), count in self.results.items()})
+        for what, topics in (("broker records", self.to_blank), ("ids of broker records", self.to_remember)):
+            for database, topic, records in topics:
+                counts[database.name, what, topic] += len(records)
         return counts
 
 

@@ -16,7 +16,8 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from bothends.base.codecs import erased
-from bothends.core.message_names import TASK_TYPE
+from bothends.base.codecs.cloudevents import unpack_attributes
+from bothends.core.message_names import CELERY_CALL_HEADER, CELERY_TASK_TYPE, TASK_TYPE
 from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.errors import ConfigError
 from bothends.message import Record
@@ -65,6 +66,7 @@ _KEYS = {
     "requests": ("id", "source"),
     "sagas": ("consumer", "key"),
     "tasks": ("id", "source"),
+    "celery_calls": ("id",),
     "resent_keys": ("consumer", "resend", "topic", "key"),
     "audit": ("id",),
 }
@@ -74,9 +76,31 @@ _MENTIONS_MAX = 10_000
 _RECORD = "topic, record_log, record_partition, record_offset, record_key, body, headers, timestamp_ms"
 _STORED_KEY = re.compile(rb"\xa3key(?=([\xa0-\xbf])|\xd9(.)|\xda(..))", re.DOTALL)
 """Matches a MessagePack field named ``key``, and captures the length of its text."""
-_MAY_BE_TASK = f"e.type in ('', '{TASK_TYPE}')"
+_MAY_BE_TASK = f"e.type in ('', '{TASK_TYPE}', '{CELERY_TASK_TYPE}')"
 """The SQL condition for a row that may be a task call. A copy of an event has an empty type column, and its type only in its
 headers."""
+CAUSE = "causationid"
+"""The attribute that has the id of an event's cause. Its header has the prefix ``ce_``."""
+
+
+class CausalLink(NamedTuple):
+    """A stored message with the id of its cause, if it has one. The cause of a Celery task's dead letter is its call."""
+
+    id: str
+    topic: str
+    is_keyless: bool
+    cause: str | None
+
+
+def causal_link(id: str, topic: str, is_keyless: bool, attributes: str | None, headers: bytes | None) -> CausalLink:
+    """Reads the link from a row's columns. A received message and a copy of an event have their envelope in ``headers``."""
+    try:
+        cause = unpack_attributes(attributes).get(CAUSE)
+        envelope = {name: value.decode(errors="replace") for name, value in unpack_headers(headers)} if headers else {}
+    except msgspec.DecodeError:  # a relay publishes no such row
+        return CausalLink(id, topic, bool(is_keyless), None)
+    cause = cause or envelope.get(f"ce_{CAUSE}") or envelope.get(CELERY_CALL_HEADER)
+    return CausalLink(envelope.get("ce_id", id), topic, bool(is_keyless), cause)
 
 
 class ErasureCriteria(NamedTuple):
@@ -89,6 +113,8 @@ class ErasureCriteria(NamedTuple):
     database can filter out other rows. Empty if there are no such bytes."""
     header: str | None = None
     """Also selects rows without a key that have a header of this name."""
+    by_cause: Callable[[CausalLink], bool] | None = None
+    """Selects the rows instead, whatever their key."""
 
     def has_keyless(self, id: str | None, headers: bytes | None) -> bool:
         if id is not None and id.encode() in self.keys:
@@ -202,7 +228,16 @@ def _if_keyless(admin: AdminSteps, key: str, id: str, wanted: ErasureCriteria) -
     )
 
 
+def _cause_scan(table: str, columns: str, selects: Callable[[CausalLink], bool]) -> ErasureTableScan:
+    return ErasureTableScan(table, columns, lambda *values: selects(causal_link(*values)), {})
+
+
 def event_scan(admin: AdminSteps, table: EventTable, wanted: ErasureCriteria) -> ErasureTableScan:
+    if wanted.by_cause is not None:
+        return _cause_scan(
+            table, "e.id, e.topic, e.key is null, e.attributes, case when e.type = '' then e.headers end", wanted.by_cause
+        )
+
     def selects(key: bytes | None, id: str | None, headers: bytes | None, is_call: bool) -> bool:
         return is_call or wanted.has_keyless(id, headers) if key is None else key in wanted.keys
 
@@ -241,11 +276,16 @@ def received_scan(
 ) -> ErasureTableScan:
     """Returns the scan that finds the ``wanted`` parked messages or dead letters. ``short_keys`` are the keys as ``queue_key``
     shortens them."""
+    id_column = "e.id" if table == "parked" else "e.message_id"
+    if wanted.by_cause is not None:
+        return _cause_scan(
+            table, f"{id_column}, e.topic, not e.keyed and e.record_key is null, null, e.headers", wanted.by_cause
+        )
 
     def selects(short: bytes | None, key: bytes | None, id: str | None, headers: bytes | None, is_call: bool) -> bool:
         return short in short_keys or (is_call or wanted.has_keyless(id, headers) if key is None else key in wanted.keys)
 
-    keyless = _if_keyless(admin, "e.record_key", "e.id" if table == "parked" else "e.message_id", wanted)
+    keyless = _if_keyless(admin, "e.record_key", id_column, wanted)
     columns = f"case when e.keyed then e.key end, e.record_key, {keyless}"
     return ErasureTableScan(table, columns, selects, {"marker": wanted.marker})
 
@@ -312,6 +352,30 @@ def task_calls(admin: AdminSteps, refs: Sequence[Ref]) -> Steps[list[tuple[str, 
     redacted before the search."""
     rows = yield from _read(admin, "tasks", "topic, call, outcome", refs)
     return [(source, id, topic, call, outcome) for (id, source), (topic, call, outcome) in rows]
+
+
+def celery_call_scan(
+    admin: AdminSteps, marker: bytes, selects: Callable[[str, str, str, str | None, bool], bool]
+) -> ErasureTableScan:
+    """Returns a scan of the Celery calls. ``selects`` gets each one's id, queue, task and cause, and whether its message has
+    the ``marker``."""
+    columns = f"e.id, e.queue, e.task, e.caused_by, {_has_marker(admin, 'e.message', marker)}"
+    return ErasureTableScan("celery_calls", columns, selects, {"marker": marker})
+
+
+def celery_messages(admin: AdminSteps, refs: Sequence[Ref]) -> Steps[list[tuple[str, str, str, bytes]]]:
+    """Reads id, queue, task and message of the Celery calls ``refs``."""
+    rows = yield from _read(admin, "celery_calls", "queue, task, message", refs)
+    return [(id, queue, task, bytes(message or b"")) for (id,), (queue, task, message) in rows]
+
+
+def result_scan(consumer: int, selects: Callable[[str, bytes], bool]) -> ErasureTableScan:
+    """Returns the scan that finds a consumer's inbox rows by their id and their result. Skips rows without a result."""
+
+    def has_result(id: str, result: bytes | None) -> bool:
+        return result is not None and result != erased.RESULT and selects(id, bytes(result))
+
+    return ErasureTableScan("inbox", "e.id, e.result", has_result, {"consumer": consumer}, "e.consumer = :consumer")
 
 
 def waiting_for_debezium(admin: AdminSteps, keys: Collection[bytes]) -> Steps[list[tuple[str, str, str]]]:

@@ -107,6 +107,21 @@ _NEWS = """select pg_current_snapshot()::text, array(
 last lock was taken by a transaction that had not ended for the previous snapshot: it began later, or was still running."""
 _OWNERS = """select name, bothends_broker.owner(name, claimant, false)
     from unnest($1::text[], $2::text[]) u (name, claimant)"""
+_MAY_BLANK = """select quote_ident(current_user),
+    bool_and(has_table_privilege(oid, 'select') and (relname !~ '^records_' or has_table_privilege(oid, 'update'))),
+    bool_or(relname = 'segments' and exists (select from pg_attribute where attrelid = c.oid and attname = 'stored_in'))
+    from pg_class c where relnamespace = to_regnamespace('bothends_broker') and relkind = 'r'
+    and relname ~ '^(owners|topics|segments|records_[0-9_]+)$'"""
+"""A query for this role's name, whether it has the rights to blank records, and whether ``log_tables_2.sql`` allows that. No
+routine blanks records, since every role that publishes could then destroy them."""
+_RECORD_TABLES = """select distinct its_table::text, case when s.stored_in is not null then s.topic end
+    from bothends_broker.segments s join bothends_broker.topics t on t.id = s.topic,
+    to_regclass(coalesce(s.stored_in, concat('bothends_broker.records_', s.topic, '_', s.number))) its_table
+    where t.log = $1 and its_table is not null order by 1"""
+"""A query for the tables that have a topic's records, each with the topic's number if other topics share the table."""
+_BLANK = """update {} set key = null, value = null, headers = ($3::bytea[])[array_position($2::bigint[], "offset")]
+    where {} and partition = $1 and "offset" = any($2::bigint[])"""
+_BLANK_S = 60.0
 _RISKS = (
     ConfigurationRisk(
         "error", "broker-fsync", "fsync is off, so a crash of the server can lose confirmed events", "set fsync = on"
@@ -466,6 +481,25 @@ class PostgresqlBrokerClient:
     def expire(self) -> bool:
         self._call_if_made("call bothends_broker.expire()")
         return self._connection is not None and _MORE_EXPIRED in self._connection.notices
+
+    def inventory(self) -> tuple[list[str], dict[str, str]]:
+        if not self._call_if_made("select from bothends_broker.about()"):
+            return [], {}
+        [(role, has_rights, is_upgraded)] = self._call(_MAY_BLANK)
+        if not (has_rights and is_upgraded):
+            grant = f"as the schema's owner, run: grant select, update on all tables in schema bothends_broker to {role}"
+            reason = f"this role cannot change records; {grant}" if is_upgraded else f"its tables are outdated; {_UPGRADE}"
+            raise PublishError(f"the broker {mask(self._url)}: {reason}", blame=Blame.BROKER, reason="denied")
+        topics = [name for (name,) in self._call("select name from bothends_broker.topics")]
+        return topics, dict(self._call("select group_name, database from bothends_broker.owners"))
+
+    def blank(self, topic_id: str, number: int, headers: Mapping[int, bytes]) -> None:
+        values = number, _integers(list(headers)), _bytea_array(list(headers.values()))
+        with self._connected() as connection:
+            connection.run_script("begin; set local bothends_broker.removing = 'on'", ANSWER_S)
+            for table, topic in connection.ask(_RECORD_TABLES, (topic_id,), ANSWER_S):
+                connection.ask(_BLANK.format(table, "true" if topic is None else f"topic = {topic:d}"), values, _BLANK_S)
+            connection.run_script("commit", _BLANK_S)
 
     def owner(self, group: str, database: str, *, adopt: bool) -> str:
         return str(self._call("select bothends_broker.owner($1, $2, $3)", group, database, adopt)[0][0])

@@ -11,6 +11,7 @@ import msgspec
 
 from bothends.base.codecs.casts import DROPPED, event_of, readings
 from bothends.base.codecs.cloudevents import from_record
+from bothends.base.codecs.erased import is_blank
 from bothends.base.codecs.outbox_rows import sequence_of, unpack_debezium_record
 from bothends.base.codecs.resent import ResentEventHeader, find, hidden
 from bothends.base.events import queue_of
@@ -128,8 +129,8 @@ class Delivery(msgspec.Struct, eq=False):
     """The entity and its version, if the event declares ``sequence=``."""
     redactor: Redactor = NO_RULES
     dropped: bool = False
-    """Whether the message's id is recorded although it does not run: an upcaster has dropped its event, or its handler was
-    removed."""
+    """Whether the message's id is recorded although it does not run: an upcaster has dropped its event, its handler was
+    removed, or its record is blanked."""
     handler_wait_s: float | None = None
     """Set if only other workers handle the message's type: the seconds after which this worker looks at it again."""
     resent: ResentEventHeader | None = None
@@ -326,7 +327,7 @@ def read_envelope(consumer: Consumer, record: Record) -> Delivery:
 
 
 def parse_message(consumer: Consumer, record: Record) -> Message:
-    return from_record(record) if consumer.format is None else consumer.format.message(record)
+    return from_record(record) if consumer.format is None or is_blank(record) else consumer.format.message(record)
 
 
 def _decode_envelope(consumer: Consumer, record: Record) -> Delivery:
@@ -335,6 +336,8 @@ def _decode_envelope(consumer: Consumer, record: Record) -> Delivery:
     except Undecodable as error:
         return Delivery(record, DecodeStatus.BROKEN, hash=content_hash(record.value), problem=error)
     handler = consumer.handlers.get(message.type)
+    if handler is None and is_blank(record):
+        return Delivery(record, DecodeStatus.IGNORE, message, dropped=True)
     # A queue delivers a message only once, so acknowledging it would lose it for every consumer.
     if handler is None and queue_of(record.origin.topic) is not None:
         problem = Undecodable(
