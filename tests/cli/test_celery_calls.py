@@ -237,7 +237,8 @@ def test_calls_that_contain_a_key_are_listed_until_they_are_erased_by_their_ids(
         shelf.sql("update {s}.celery_calls set message = :message where id = :id", id=id, message=stored_call(id, *args))
     add_letter(shelf, body=json.dumps(CALL | {"args": ["/customers/7/"]}).encode())
     shelf.sql(
-        "insert into {s}.inbox (consumer, source, id, state, hash, result) values (:consumer, 'celery', 'ended', 'x', :none, :result)",
+        "insert into {s}.inbox (consumer, source, id, state, hash, result) "
+        "values (:consumer, 'celery', 'ended', 'x', :none, :result)",
         consumer=shelf.consumer(CONSUMER),
         none=b"",
         result=b'{"customer": 7}',

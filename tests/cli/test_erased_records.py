@@ -56,7 +56,7 @@ class Print:
 class Printed:
     text: str
 
-shop = Service("shop", replies="PREFIXreplies", outbox_keep=timedelta(days=30))
+shop = Service("shop", replies="PREFIXshop.replies", outbox_keep=timedelta(days=30))
 seen = {"totals": [], "webhooks": [], "search": []}
 
 @shop.consumer("totals", replayable=True).handle(Moved)
@@ -79,7 +79,7 @@ def deliver(webhook: WebhookDue, ctx) -> None:
     else:
         seen["webhooks"].append(webhook.body)
 
-@shop.consumer("printer", reply_to=["PREFIXreplies"]).handle(Print)
+@shop.consumer("printer", reply_to=["PREFIXshop.replies"]).handle(Print)
 def print_label(request: Print, ctx) -> None:
     ctx.reply(Printed(request.address))
 
@@ -125,7 +125,9 @@ def records(shop, topic):
 
 
 def topics_with(shop, text):
-    return {topic for topic in ("customers", "webhooks", "invoices", "labels", "replies") if text in repr(records(shop, topic))}
+    return {
+        topic for topic in ("customers", "webhooks", "invoices", "labels", "shop.replies") if text in repr(records(shop, topic))
+    }
 
 
 def broker_tables_with(shop, text):
@@ -150,7 +152,7 @@ def test_an_erased_customer_is_in_no_table_also_after_a_replay_and_a_new_consume
     move(shop, ("7", SECRET), ("8", OTHER), ("7", f"{SECRET} 2"))
     with shop.working():
         shop.service.ask(shop.code.Print("7", SECRET), reply=shop.code.Printed, timeout_s=HANG_S)
-    assert topics_with(shop, SECRET) == {"customers", "webhooks", "labels", "replies"}
+    assert topics_with(shop, SECRET) == {"customers", "webhooks", "labels", "shop.replies"}
     assert {"effects", "kept", "requests"} <= shop.tables_with(SECRET)
     before = records(shop, "customers")
     preview = shop.erase("7", "--dry-run")
@@ -230,7 +232,8 @@ def test_records_in_a_segment_from_before_the_brokers_upgrade_are_blanked(shop):
             [f"{shop.prefix}customers"],
         )
         connection.execute(f"""set local search_path = bothends_broker; set local bothends_broker.removing = 'on';
-            create table records_{topic}_1 as select partition, "offset", at_ms, key, value, headers from {table} where topic = {topic};
+            create table records_{topic}_1 as select partition, "offset", at_ms, key, value, headers
+                from {table} where topic = {topic};
             create trigger unchanged before update on records_{topic}_1 execute function refuse_change();
             delete from {table} where topic = {topic}; update segments set stored_in = null where topic = {topic}""")
     assert shop.erase("7")["erased"]
@@ -289,7 +292,7 @@ def test_a_topic_to_keep_loses_nothing_and_must_exist(shop):
     shop.cli("erase", "--key", "7", "--keep-topic", "lables", "--yes", status=2)
     assert "no topic 'lables' to keep" in shop.cli.err
     assert shop.erase("7", "--keep-topic", f"{shop.prefix}labels")["erased"]
-    assert (shop.tables_with(OTHER), topics_with(shop, OTHER)) == (kept, {"labels", "replies"})
+    assert (shop.tables_with(OTHER), topics_with(shop, OTHER)) == (kept, {"labels", "shop.replies"})
     assert shop.tables_with(SECRET) == topics_with(shop, SECRET) == set()
 
 

@@ -4,6 +4,7 @@ import smtplib
 import sqlite3
 from contextlib import closing
 from datetime import timedelta
+from hashlib import sha256
 
 import pytest
 
@@ -18,6 +19,10 @@ pytestmark = pytest.mark.slow
 ANN, BOB = "ann@example.org", "bob@example.org"
 CROWD = [f"{number}@example.org" for number in range(8)]
 """More addresses than are needed to open a circuit breaker."""
+
+
+def customer_of(address):
+    return sha256(address.encode()).hexdigest()[:8]
 
 
 @pytest.fixture(scope="module")
@@ -58,7 +63,7 @@ def h(page, stopped_server):
 @pytest.fixture
 def send(page, h):
     def send(*addresses, subject="Your order"):
-        add(h, page.mailer, *(page.MailRequested(address, subject, "Grüße") for address in addresses))
+        add(h, page.mailer, *(page.MailRequested(customer_of(address), address, subject, "Grüße") for address in addresses))
         h.settle()
 
     return send
@@ -96,7 +101,7 @@ def test_a_failed_write_after_the_mail_does_not_send_it_again(server, tmp_path):
     call = 'repeat_within="forever",\n        )\n'
     edit(tmp_path / "mailer.py", call, f'{call}    ctx.begin().execute("update no_such_table set mailed = true")\n')
     with importing(tmp_path) as load, Harness((page := load("mailer")).mailer, servers=[server.address]) as h:
-        add(h, page.mailer, page.MailRequested(ANN, "Hello", "Hello"))
+        add(h, page.mailer, page.MailRequested(customer_of(ANN), ANN, "Hello", "Hello"))
         assert [dead.attempts for dead in h.settle().dead] == [30]
     assert server.recipients == [ANN]
 
@@ -129,7 +134,9 @@ def test_with_a_real_worker_an_unconfirmed_mail_delays_no_other(server, page, tm
     server.script["."] = ["hang"]
     with closing(sqlite3.connect(tmp_path / "shop.db")) as db, db:
         db.execute("begin")
-        page.mailer.outbox.add_many(db, [page.MailRequested(address, "Hello", "Hello") for address in CROWD])
+        page.mailer.outbox.add_many(
+            db, [page.MailRequested(customer_of(address), address, "Hello", "Hello") for address in CROWD]
+        )
     with deployment.running("mailer"):
         deployment.until(lambda: len(server.recipients) >= len(CROWD))
         assert (sorted(server.recipients), server.hanging) == (CROWD, 1)
@@ -210,10 +217,12 @@ def test_real_workers_survive_each_failure_and_a_kill_after_data(server, page, p
     server.script |= {"RCPT grey@example.org": ["451 greylisted"], "RCPT gone@example.org": ["550 no such user"]}
     addresses = ["grey@example.org", "gone@example.org", *CROWD]
     with deployment.running("mailer"):
-        deployment.add(page.mailer, *(page.MailRequested(address, "Hello", "Hello") for address in addresses))
+        deployment.add(
+            page.mailer, *(page.MailRequested(customer_of(address), address, "Hello", "Hello") for address in addresses)
+        )
         deployment.until(lambda: [deployment.count(state) for state in "pkd"] == [len(CROWD), 1, 1])
         server.script["."] = ["hang"]
-        deployment.add(page.mailer, page.MailRequested(ANN, "Hello", "Hello"))
+        deployment.add(page.mailer, page.MailRequested(customer_of(ANN), ANN, "Hello", "Hello"))
         deployment.until(lambda: ANN in server.recipients)
     with deployment.running("mailer"):
         deployment.until(lambda: deployment.count("p") == len(CROWD) + 1)

@@ -569,7 +569,7 @@ class ErasureKeySearch:
             return False
 
         for row in self.consumers[database].values():
-            if row.loop and row.name.endswith(".celery") and (self.target.topic is None or self.target.caused):
+            if row.name.endswith(".celery") and (self.target.topic is None or self.target.caused):
                 for refs in self._scan(database, key_search.result_scan(row.id, is_to_erase)):
                     self._names.update({(source, id): None for id, source in refs})
 
