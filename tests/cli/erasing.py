@@ -84,11 +84,10 @@ def greet(request: Greet, ctx) -> None:
 class Shop:
     """``code`` is the application's module."""
 
-    def __init__(self, bothends, database_url, broker_url="embedded:///events.db", app=APP, prefix=""):
+    def __init__(self, bothends, database_url, broker_url="embedded:///events.db", app=APP):
         (bothends.folder / "shop.py").write_text(app)
         (bothends.folder / "bothends.toml").write_text(
             f'app = "shop"\ndatabase_url = "{database_url}"\nbroker_url = "{broker_url}"\npartitions = 1\n'
-            f'group_prefix = "{prefix}"\n'
         )
         self.cli = bothends
         bothends("schema", "apply")

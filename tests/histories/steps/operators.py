@@ -171,7 +171,7 @@ def drop(world):
 def erase(world):
     """One of the two keys, with all that is unhandled. Relays are stopped for it, as the guide says."""
     with world.stopped(workers=False):
-        answer = world.change("erase", "--key", KEYS[0], "--unhandled")
+        answer = world.change("erase", "--key", KEYS[0], "--unhandled", "--shared")
         if is_erased := answer and answer["erased"]:
             payment_oracle.given_up(world, KEYS[0])
             oracle.check_erased(world, KEYS[0])
@@ -179,6 +179,14 @@ def erase(world):
         events = world.ledger.events
         of_key = [one for one in events.values() if one.key == KEYS[0]]
         excuses.erased(world, of_key, [events[one["id"]] for one in answer["given_up"] if one["id"] in events])
+
+
+@step
+def erase_but_keep_topics(world):
+    """Every topic is kept, so no loss is excused."""
+    kept = [part for topic in world.ground.topics for part in ("--keep-topic", topic)]
+    with world.stopped(workers=False):
+        world.change("erase", "--key", KEYS[0], "--unhandled", *kept)
 
 
 @step

@@ -5,6 +5,15 @@ from collections import deque
 from collections.abc import Iterable
 from itertools import groupby
 
+from bothends.base.codecs import erased
+from bothends.core.display import shown
+from bothends.features.erasure.calls import KeyTextSearch
+from bothends.features.erasure.result import CausedEventWithOwnKey
+from bothends.features.erasure.survey import KeysToErase, envelope_of, is_keyless
+from bothends.message import Record
+from bothends.stores.common.parked_messages import Name
+from bothends.stores.erasure.key_search import CausalLink
+
 _BITS = 64
 
 
@@ -57,3 +66,47 @@ class CausationGraph:
     @property
     def has_erased_before(self) -> bool:
         return bool(self._erased_before)
+
+
+class CausedEventFilter:
+    """Judges rows and records by their cause. It adds the ids of the events to erase to ``target.caused``. The methods that
+    take a link return whether its row must be read."""
+
+    def __init__(self, target: KeysToErase, graph: CausationGraph, texts: KeyTextSearch) -> None:
+        self._target = target
+        self._graph = graph
+        self._texts = texts
+        self.with_own_key: dict[Name, CausedEventWithOwnKey] = {}
+
+    def collect(self, link: CausalLink) -> bool:
+        if link.cause is not None and link.is_keyless and link.topic not in self._target.kept:
+            self._graph.link(link.cause, link.id)
+        return False
+
+    def may_be_caused(self, link: CausalLink) -> bool:
+        """A structured CloudEvent has its cause in its body, so its row is known only through its record."""
+        return self._graph.depth(link.id) > 0 if link.cause is None else self._graph.matters(fingerprint(link.cause))
+
+    def note_call(self, link: CausalLink) -> bool:
+        if link.cause is not None and self._graph.is_erased(link.cause) and link.topic not in self._target.kept:
+            self._target.caused.add(link.id)
+        return False
+
+    def is_to_erase(self, record: Record, id: str) -> bool:
+        """Returns whether a record must be erased because of its cause. ``id`` is empty if a consumer's format gives it a key.
+
+        A caused event with a key is only noted. If an earlier erasure has blanked its cause, it is noted if it contains one of
+        the keys, so that erasing again reports the same.
+        """
+        target, graph = self._target, self._graph
+        name, cause = envelope_of(record)
+        if cause is None or not graph.matters(fingerprint(cause)) or target.keeps(record) or erased.is_notice(record):
+            return False
+        if id and is_keyless(record):
+            if is_caused := graph.is_erased(cause):
+                target.caused.add(id)
+            return is_caused
+        key = record.key if record.key in target.keys else self._texts.in_body(record.value)
+        if key is not None or graph.is_erased(cause):
+            self.with_own_key[name] = CausedEventWithOwnKey(name[1], record.origin.topic, shown(record.key), shown(key))
+        return False

@@ -29,8 +29,8 @@ from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.errors import ConfigError
 from bothends.features.erasure.broker_access import BrokerBlankingAccess, blanking_access
 from bothends.features.erasure.calls import KeyTextSearch
-from bothends.features.erasure.causes import CausationGraph, fingerprint
-from bothends.features.erasure.result import CausedEventWithOwnKey, State, TaskCallMentioningKey, UnhandledMessageToErase
+from bothends.features.erasure.causes import CausationGraph, CausedEventFilter
+from bothends.features.erasure.result import State, TaskCallMentioningKey, UnhandledMessageToErase
 from bothends.features.erasure.survey import (
     DecodedEventToErase,
     ErasableMessageRow,
@@ -40,9 +40,7 @@ from bothends.features.erasure.survey import (
     KeysToErase,
     call_of,
     chunks,
-    envelope_of,
     grouped,
-    is_keyless,
     name_of,
 )
 from bothends.features.erasure.topic_search import ErasureTopicSearch
@@ -131,9 +129,9 @@ class ErasureKeySearch:
         self._shared = shared
         self._access: dict[str, BrokerBlankingAccess] = {}
         self._used_topics: dict[Service, list[str]] = {}
-        self._with_own_key: dict[Name, CausedEventWithOwnKey] = {}
         self._added: set[tuple[AdminDatabase, str, Ref, Name]] = set()
         self._calls = KeyTextSearch(target.keys)
+        self._caused = CausedEventFilter(target, self.graph, self._calls)
         self._keys_by_id: dict[str, bytes] = {}
         self._names: dict[Name, None] = {}
         self._requests: set[Name] = set()
@@ -204,7 +202,7 @@ class ErasureKeySearch:
             for id, call in survey.calls.items()
             if id not in self.target.caused and id.encode() not in self._failed_calls
         }
-        survey.caused = [event for name, event in self._with_own_key.items() if name not in self._names]
+        survey.caused = [event for name, event in self._caused.with_own_key.items() if name not in self._names]
         self._add_records()
         return survey
 
@@ -247,7 +245,7 @@ class ErasureKeySearch:
         self._check_size()
 
     def _check_size(self) -> None:
-        if max(len(self._names), len(self._survey.rows), len(self._survey.calls), len(self._with_own_key)) > ROWS_MAX:
+        if max(len(self._names), len(self._survey.rows), len(self._survey.calls), len(self._caused.with_own_key)) > ROWS_MAX:
             raise OperatorCommandRefused(
                 f"more than {ROWS_MAX} events match; erase fewer keys, or one topic at a time with --topic"
             )
@@ -409,60 +407,32 @@ class ErasureKeySearch:
     def _search_caused(self) -> None:
         """Finds the events that the keys' messages have caused. One pass over the tables collects the links, as the scan of the
         topics has done, and a second one reads the events that they lead to."""
-        graph, kept = self.graph, self.target.kept
-        if not self._names and not graph.has_erased_before:
+        caused = self._caused
+        if not self._names and not self.graph.has_erased_before:
             return
-
-        def collect(link: CausalLink) -> bool:
-            if link.cause is not None and link.is_keyless and link.topic not in kept:
-                graph.link(link.cause, link.id)
-            return False
-
-        def may_be_caused(link: CausalLink) -> bool:
-            return graph.depth(link.id) > 0 if link.cause is None else graph.matters(fingerprint(link.cause))
-
-        def note_caused_call(link: CausalLink) -> bool:
-            if link.cause is not None and graph.is_erased(link.cause) and link.topic not in kept:
-                self.target.caused.add(link.id)
-            return False
-
+        linking = ErasureCriteria((), CAUSE.encode(), by_cause=caused.collect)
         for database in self.databases:
-            self._search_events(database, ErasureCriteria((), CAUSE.encode(), by_cause=collect), self._is_caused)
-            self._search_received(database, ErasureCriteria((), b"", by_cause=collect), self._is_caused)
-            self._scan_celery_causes(database, collect)
-        graph.follow(id for _, id in self._names)
+            self._search_events(database, linking, caused.is_to_erase)
+            self._search_received(database, linking, caused.is_to_erase)
+            self._scan_celery_causes(database, caused.collect)
+        self.graph.follow(id for _, id in self._names)
+        wanted = linking._replace(by_cause=caused.may_be_caused)
         for database in self.databases:
-            self._search_events(database, ErasureCriteria((), CAUSE.encode(), by_cause=may_be_caused), self._is_caused)
+            self._search_events(database, wanted, caused.is_to_erase)
         for search in self.topics.values():
-            search.read_caused(graph, self._is_caused, self._note_message, self.advance)
+            search.read_caused(self.graph, caused.is_to_erase, self._note_message, self.advance)
         if self.target.caused:
             self._add_unread_events()
         for database in self.databases:
-            self._search_received(database, ErasureCriteria((), b"", by_cause=may_be_caused), self._is_caused)
-            self._scan_celery_causes(database, note_caused_call)
+            self._search_received(database, wanted, caused.is_to_erase)
+            self._scan_celery_causes(database, caused.note_call)
+        self._check_size()
 
     def _scan_celery_causes(self, database: AdminDatabase, visit: Callable[[CausalLink], bool]) -> None:
         def selects(id: str, queue: str, task: str, cause: str | None, _: bool) -> bool:
             return cause is not None and visit(CausalLink(id, celery_topic(queue, task), True, cause))
 
         list(self._scan(database, key_search.celery_call_scan(database.store.admin, b"", selects)))
-
-    def _is_caused(self, record: Record, id: str) -> bool:
-        """Returns whether a record must be erased because of its cause. ``id`` is empty if a consumer's format gives it a key.
-        A caused event with a key is only noted. If an earlier erasure has blanked its cause, that needs a key in its content,
-        so that erasing again reports the same."""
-        name, cause = envelope_of(record)
-        if cause is None or not self.graph.matters(fingerprint(cause)) or self.target.keeps(record) or erased.is_notice(record):
-            return False
-        if id and is_keyless(record):
-            if is_caused := self.graph.is_erased(cause):
-                self.target.caused.add(id)
-            return is_caused
-        key = record.key if record.key in self.target.keys else self._calls.in_body(record.value)
-        if key is not None or self.graph.is_erased(cause):
-            self._with_own_key[name] = CausedEventWithOwnKey(name[1], record.origin.topic, shown(record.key), shown(key))
-            self._check_size()
-        return False
 
     # The consumer's tables
 
