@@ -115,9 +115,10 @@ class ErasureTopicSearch:
 
     def unread(self) -> list[DecodedEventToErase]:
         """Returns the matching events that consumers have not read yet."""
+        arrivals = []
         with self._noting_errors():
-            return self._find_unread() if self.error is None else []
-        return []
+            arrivals = self._find_unread() if self.error is None else []
+        return arrivals
 
     @contextmanager
     def _noting_errors(self) -> Iterator[None]:
