@@ -99,7 +99,7 @@ def test_every_import_that_is_named_exists(page: Path) -> None:
     for text in code(page):
         for path in re.findall(r"\bbothends(?:\.[a-z_]+)+(?:\.[A-Za-z_]+)?", text):
             module, _, attribute = path.rpartition(".")
-            if path.endswith((".toml", ".db", ".md")) or re.search(r"^\W*bothends\.(dead|keys|task)\b", text):
+            if path.endswith((".toml", ".db", ".md")) or re.search(r"^\W*bothends\.(dead|erased|keys|task)\b", text):
                 continue
             if path in ("bothends.view_dashboard", "bothends.operate_dashboard"):  # permissions of Django
                 continue
