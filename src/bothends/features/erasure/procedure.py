@@ -29,8 +29,12 @@ def erase(
     by: str | None = None,
     reason: str = "",
 ) -> ErasureResult:
-    """Permanently erases the data that is stored for these keys, such as a customer's id, as ``bothends erase`` does. Pass all
-    services of the application. The keyword arguments are the options of that command.
+    """Permanently erases the data that is stored for these ``keys``, such as a customer's id, as ``bothends erase`` does.
+
+    ``services`` are all services of the application. ``topic`` limits the keys to one topic, and ``keep_topics`` are left as
+    they are. With ``unhandled``, messages that have not taken effect are discarded; otherwise they prevent the erasure. With
+    ``shared``, records are blanked even in a broker that another application reads. ``newest`` limits the search to that many
+    records of each partition. ``dry_run`` only searches. ``by`` and ``reason`` go into the audit log.
 
     Check ``erased`` in the result: an erasure that is not complete raises no error, and its ``problems`` say what to do.
     The call blocks while it reads whole tables and topics, and uses connections of its own, so make it outside a transaction.
