@@ -65,6 +65,8 @@ POSITION: Final = "position:"
 """Followed by a forgotten consumer's name. The timestamped row says where it stopped."""
 SIGNED_OUT: Final = "signed_out:"
 """Followed by the id of a dashboard session that has ended. The row holds the Unix time after which it can be removed."""
+ERASED: Final = "erased:"
+"""Followed by ``TOPIC:HASH``. The row holds a JSON list with the ids of erased events whose records the topic still has."""
 
 # Prefixes that a consumer's number follows. These rows are removed with the consumer: see ``consumer_patterns``.
 
