@@ -20,6 +20,11 @@ from bothends.core.redaction import Redactor
         "host=db password=SECRET dbname=shop",
         "Login(user='anna', password=SECRET, remember=True)",
         "Illegal header value b'Bearer SECRET'",
+        "cannot fetch https://SECRET@git.example.org/shop, nor https://SECRET:@api.example.org",
+        "sent Authorization: Basic SECRET and X-API-Key: SECRET",
+        "Request(authorization=Bearer SECRET, proxy_authorization=Token SECRET)",
+        '<a href="/geocode?city=Ghent&amp;key=SECRET">',
+        "DETAIL:  Key (api_key)=(SECRET) already exists.",
     ],
 )
 @pytest.mark.parametrize("secret", ["sk_live_51Habc-9.x", "0123456789ab%2F+c,d=="])
@@ -34,6 +39,8 @@ def test_a_credential_is_masked_and_nothing_else(text, secret):
         ("[parameters: {'name': 'anna', 'password': 'two words'}]", "[parameters: {'name': 'anna', 'password': ***}]"),
         ('{"access_token": "a\\"b", "n": 1}', '{"access_token": ***, "n": 1}'),
         ("Login(token=b'a b', n=1)", "Login(token=***, n=1)"),
+        ("[(b'host', b'a'), (b'x-api-key', b'k')]", "[(b'host', b'a'), (b'x-api-key', ***)]"),
+        ("LINE 1: update users set password = 'a b' wher", "LINE 1: update users set password = *** wher"),
         ("headers: ('Authorization': 'Basic YTpi')", "headers: ('Authorization': ***)"),
     ],
 )
@@ -51,6 +58,9 @@ def test_a_quoted_or_odd_credential_is_masked_whole(text, masked):
         "KeyError: 'token'",
         "if token==expected:",
         "max_tokens=100",
+        "postgresql://shop@db/shop has the columns ('token', 'name')",
+        "invalid token: expired; authorization: denied",
+        "token = fetch()",
     ],
 )
 def test_other_text_stays(text):

@@ -13,11 +13,14 @@ _UNQUOTED = r"""[^\s&'"]*[^\s&'",;:.)\]}>]"""
 """A value that is not in quotes, without the punctuation that follows it in a sentence."""
 
 _PASSWORD = re.compile(r"""(://[^\s/?#:'"]*+:)(?!\d*+[/?#])[^\s"]{1,4096}@""")
+_TOKEN_AS_USER = re.compile(r"""(https?://)[^\s/?#:@'"]++(?=:?@)""")
 _PARAMETER = re.compile(
     rf"""(?P<name>
-        (?:[?&]|%3f|%26)(?:{_IN_A_QUERY})(?:=|%3d)
-        | (?:{_ALWAYS})=(?!=)
-        | (?:{_ALWAYS})['"]:\ ?(?=b?['"])
+        (?:[?&]|&amp;|%3f|%26)(?:{_IN_A_QUERY})(?:=|%3d)
+        | authorization(?:=|:\ )(?:Basic|Bearer|Token)\ (?=\S)
+        | (?:{_ALWAYS})(?:=(?!=)|\)=\(|(?:['"]:\ ?|\ =\ )(?=b?['"]))  # also PostgreSQL's ``Key (token)=(value)``
+        | api-key:\ (?=\S)
+        | (?:authorization|api-key)['"],\ (?=b?['"])  # a header as a pair
         | \b(?-i:Bearer)\ (?=[\w.~+/-]{{12}})
     )(?:{_QUOTED}|{_UNQUOTED})""",
     re.IGNORECASE | re.VERBOSE,
@@ -25,6 +28,7 @@ _PARAMETER = re.compile(
 
 
 def mask_credentials(text: str) -> str:
-    """Returns ``text`` with ``***`` in place of the passwords in URLs, of bearer tokens, and of the values of parameters with
+    """Returns ``text`` with ``***`` in place of the credentials in URLs and HTTP headers, and of the values of parameters with
     names such as ``token`` and ``api_key``."""
-    return _PARAMETER.sub(rf"\g<name>{MASK}", _PASSWORD.sub(rf"\1{MASK}@", text))
+    text = _TOKEN_AS_USER.sub(rf"\1{MASK}", _PASSWORD.sub(rf"\1{MASK}@", text))
+    return _PARAMETER.sub(rf"\g<name>{MASK}", text)
