@@ -41,6 +41,20 @@ class Login(BaseModel):
     note: str = Field(repr=False, validation_alias=AliasChoices("remark", AliasPath("notes", 0)))
 
 
+class Ordered(BaseModel):
+    payer: Payer
+
+
+class Payer(BaseModel):
+    iban: str = Field(repr=False)
+
+
+class Incomplete(BaseModel):
+    first: NotImported  # noqa: F821
+    second: BaseModel
+    third: SecretStr
+
+
 type Unknown = list[NotImported]  # noqa: F821
 
 
@@ -57,6 +71,8 @@ class Unfinished:
         (Card, "number"),
         (Paid, "number"),
         (Login, "password pw born tree pin token note remark notes"),
+        (Ordered, "iban"),
+        (Incomplete, "third"),
         (Unfinished, "third"),
         (bytes, ""),
     ],

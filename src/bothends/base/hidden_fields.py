@@ -28,6 +28,8 @@ def hidden_field_names(classes: Iterable[type]) -> set[str]:
 def _fields_of(cls: Any) -> Iterator[tuple[list[str], object, bool]]:
     """Yields the names and the annotation of each field, and whether the class's ``repr`` has the field."""
     if is_pydantic(cls):
+        if cls.model_fields and not cls.__pydantic_complete__:  # it may name a class that was defined after it
+            cls.model_rebuild(raise_errors=False)
         for name, field in cls.model_fields.items():
             yield [name, *_aliases(field.validation_alias), *_aliases(field.serialization_alias)], field.annotation, field.repr
     elif dataclasses.is_dataclass(cls) or issubclass(cls, msgspec.Struct) or is_typeddict(cls):
