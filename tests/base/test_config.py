@@ -261,6 +261,11 @@ def test_database_urls_that_are_none(url: str) -> None:
         normal_database(url)
 
 
+@pytest.mark.parametrize("url", ["memory://tests/test_shop.py::test_pay[cents=1]", "memqueue://orders+mail"])
+def test_a_broker_in_memory_may_have_any_name(url: str) -> None:
+    assert normal_broker(url) == url
+
+
 def test_a_broker_url_is_normalised_or_refused_without_showing_its_secret() -> None:
     assert normal_broker("KAFKA://a:1,b:2?acks=all") == "kafka://a:1,b:2?acks=all"
     with pytest.raises(ConfigError, match="kafka://") as caught:

@@ -17,6 +17,8 @@ _ADDRESS = re.compile(r" *(?:[\w.%-]*|\[[\w:.%]+\])(?::\d*)? *")
 _OPTION = re.compile(r"[\w.-]+=.*|", re.DOTALL)
 _WORD = re.compile(r"\w+")
 _FILES = ("sqlite", "embedded")
+_NAMES = ("memory", "memqueue")
+"""The schemes that any name may follow."""
 _READ_BY_URLSPLIT = ("kafka", "amqp", "amqps", "redis", "rediss")
 _RENAMED = {"ssl": "sslmode", "timeout": "connect_timeout", "database": "dbname"}
 _OF_THE_CLIENT = frozenset(
@@ -139,7 +141,7 @@ def _split(url: str, known: tuple[str, ...], what: str, example: str) -> tuple[s
     rest = url[match.end() :]
     if scheme in _FILES:
         return scheme, _file(rest, what)
-    if not _is_unambiguous(scheme, f"{scheme}://{rest.rstrip()}"):
+    if scheme not in _NAMES and not _is_unambiguous(scheme, f"{scheme}://{rest.rstrip()}"):
         raise ConfigError(
             f"{what} cannot be parsed; give each port as a number and each option as name=value, and percent-encode special "
             "characters in passwords and names: @ as %40, / as %2F, ? as %3F, # as %23, & as %26, = as %3D"
