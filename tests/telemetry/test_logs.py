@@ -250,6 +250,34 @@ def test_a_library_logs_at_info_if_the_application_asks_for_it(when, monkeypatch
     assert json.loads(stream.getvalue())["event"] == "asked"
 
 
+@pytest.mark.parametrize("asks", ["nothing", "level", "console", "file"])
+def test_a_library_with_a_null_handler_is_silent_unless_the_application_asks(asks, monkeypatch) -> None:
+    root, quiet, file = logging.getLogger(), logging.getLogger("quiet"), logging.handlers.BufferingHandler(10)
+    monkeypatch.setattr(root, "handlers", [])
+    monkeypatch.setattr(quiet, "handlers", [logging.NullHandler()])
+    monkeypatch.setattr(quiet, "level", logging.WARNING if asks == "level" else logging.NOTSET)
+    lines("json")
+    with logs.importing():
+        if asks in ("console", "file"):
+            logging.basicConfig(handlers=[file if asks == "file" else logging.StreamHandler()])
+    stream = lines("json")
+
+    log_as(LIBRARY, "quiet.pool", logging.WARNING)
+    log_as("/srv/shop/quiet.py", "quiet.own", logging.WARNING)
+
+    logged = [json.loads(line)["event"] for line in stream.getvalue().splitlines()]
+    assert logged == (["quiet.pool", "quiet.own"] if asks in ("level", "console") else ["quiet.own"])
+    assert len(file.buffer) == (2 if asks == "file" else 0)
+
+
+@pytest.mark.parametrize("path", [None, Path("/srv/shop/mail.py")])
+def test_a_record_needs_no_text_as_its_path(path) -> None:
+    logging.getLogger().setLevel(logging.WARNING)
+    stream, logger = lines("json"), logging.getLogger("shop")
+    logger.handle(logger.makeRecord("shop", logging.INFO, path, 0, "forwarded", (), None))
+    assert json.loads(stream.getvalue())["event"] == "forwarded"
+
+
 def test_errors_are_masked_also_for_the_applications_own_formatter(caplog: pytest.LogCaptureFixture) -> None:
     error = OSError("/geocode?api_key=hunter2")
     logs.get("a").error("broke", exc_info=error, error=error, why=str(error))

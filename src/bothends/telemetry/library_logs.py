@@ -1,7 +1,8 @@
 """Lets the application log from INFO on, without turning on the INFO lines of its libraries.
 
 Python's root logger has one level for both, and libraries log secrets at INFO: httpx, for example, logs every URL. So a
-library's line is dropped if it passes only because bothends has lowered that level.
+library's line is dropped if it passes only because bothends has lowered that level. The same goes for a line that is printed
+only because bothends has added a handler, such as the warning in which urllib3 quotes the URL that it retries.
 """
 
 import logging
@@ -47,9 +48,24 @@ class _LogRecordFactory:
 
 def _is_unwanted(record: logging.LogRecord) -> bool:
     level = logging.getLogger(record.name).getEffectiveLevel()
-    if not isinstance(level, _LevelOfBothends) or record.levelno >= level.replaced:
+    return isinstance(level, _LevelOfBothends) and record.levelno < level.replaced and _is_of_library(record)
+
+
+def is_silenced(record: logging.LogRecord) -> bool:
+    """Returns whether a library has kept Python from printing this line by giving its logger a ``NullHandler``, and the
+    application has not asked for it by setting a level."""
+    logger = logging.getLogger(record.name)
+    if not isinstance(logger.getEffectiveLevel(), _LevelOfBothends):
         return False
-    packages = _INSTALLED.findall(record.pathname)
+    handlers: list[logging.Handler] = []
+    while logger.parent is not None:
+        handlers += logger.handlers
+        logger = logger.parent
+    return bool(handlers) and all(isinstance(handler, logging.NullHandler) for handler in handlers) and _is_of_library(record)
+
+
+def _is_of_library(record: logging.LogRecord) -> bool:
+    packages = _INSTALLED.findall(str(record.pathname))
     return bool(packages) and _own_packages.isdisjoint((packages[-1], record.name.partition(".")[0]))
 
 

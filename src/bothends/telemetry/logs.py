@@ -25,7 +25,7 @@ from bothends.core.credentials import mask_credentials
 from bothends.core.display import escape_for_terminal
 from bothends.core.error_texts import describe_error, is_small, text_of, traceback_of
 from bothends.errors import hint
-from bothends.telemetry.library_logs import set_root_level
+from bothends.telemetry.library_logs import is_silenced, set_root_level
 
 __all__ = [
     "StructuredLogger",
@@ -223,13 +223,17 @@ def importing() -> Iterator[None]:
         _install(handler, level)
 
 
-def _install(handler: logging.Handler, level: int) -> None:
+def _install(handler: _PipeSafeStreamHandler, level: int) -> None:
     """Makes ``handler`` the first handler of the root logger, so that its filter has redacted a record before the application's
     handlers get it."""
     root = logging.getLogger()
-    handlers = [handler]
+    handlers: list[logging.Handler] = [handler]
     for existing in root.handlers:
-        if not isinstance(existing, _PipeSafeStreamHandler) and not _writes_to_console(existing):
+        if isinstance(existing, _PipeSafeStreamHandler):
+            handler.replaces_console |= existing.replaces_console
+        elif _writes_to_console(existing):
+            handler.replaces_console = True
+        else:
             is_wrapped = isinstance(existing, _ForwardToAppLogHandler)
             handlers.append(existing if is_wrapped else _ForwardToAppLogHandler(existing, root.level))
     root.handlers[:] = handlers
@@ -288,6 +292,13 @@ def _log_warning(
 
 class _PipeSafeStreamHandler(logging.StreamHandler[TextIO]):
     """A stream handler that ignores write errors, so that a closed pipe does not stop the process."""
+
+    replaces_console = False
+    """Whether it stands in for a root handler of the application, which would have printed the lines of every library."""
+
+    def filter(self, record: logging.LogRecord) -> bool | logging.LogRecord:
+        passed = super().filter(record)  # it also redacts the record for the application's handlers
+        return passed if self.replaces_console or not is_silenced(record) else False
 
     def handleError(self, record: logging.LogRecord) -> None:
         if not isinstance(sys.exc_info()[1], OSError):
