@@ -219,16 +219,17 @@ def test_the_application_logs_at_info_and_its_libraries_do_not(monkeypatch) -> N
     monkeypatch.setattr(logging.getLogger("httpx"), "handlers", [named])
     library_logs.add_own_modules(["installed.app"])
 
-    for name in ("httpx", "odd-name", "root", "installed.through_a_wrapper"):
+    for name in ("httpx", "odd-name", "root", "installed.through_a_wrapper", __name__):
         log_as(LIBRARY, name)
     log_as("/usr/lib/python3.15/asyncio/base_events.py", "asyncio")
+    log_as("/usr/lib/python3.15/concurrent/futures/thread.py", "in-a-thread")
     log_as(LIBRARY, "httpx.warns", logging.WARNING)
     log_as("/srv/shop/mail.py", "email")
     log_as("/srv/shop/mail.py", "root")
     log_as("/venv/lib/python3.15/site-packages/installed/app.py", "audit")
 
     logged = [json.loads(line)["event"] for line in stream.getvalue().splitlines()]
-    assert logged == ["installed.through_a_wrapper", "httpx.warns", "email", "root", "audit"]
+    assert logged == ["installed.through_a_wrapper", __name__, "in-a-thread", "httpx.warns", "email", "root", "audit"]
     assert [record.name for record in named.buffer] == ["httpx.warns"]
 
 

@@ -9,16 +9,17 @@ _ALWAYS = r"pass(?:word|wd|phrase)|secret|token|(?:api|access|secret|private|acc
 _IN_A_QUERY = rf"[\w.-]{{0,64}}?(?:{_ALWAYS}|key|signature|auth|pwd|jwt|pem|sasl\.[a-z.]{{1,32}}config)|sig|code|appid|pass"
 """The names of credentials in a URL's query. Most of them are too ordinary to be masked elsewhere."""
 _QUOTED = r"""b?(?:'(?:[^'\\\n]|\\.)*+'?|"(?:[^"\\\n]|\\.)*+"?)"""
-_UNQUOTED = r"""[^\s&'"]*[^\s&'",;:.)\]}>]"""
+_UNQUOTED = r"""[^\s&'"]*[^\s&'",;:.)\]}>\\]"""
 """A value that is not in quotes, without the punctuation that follows it in a sentence."""
 
-_PASSWORD = re.compile(r"""(://[^\s/?#:'"]*+:)(?!\d*+[/?#])[^\s"]{1,4096}@""")
+_PASSWORD = re.compile(r"""(://[^\s/?#:'"]*+:)(?!\d*+[/?#'])[^\s"]{1,4096}@""")
 _TOKEN_AS_USER = re.compile(r"""(https?://)[^\s/?#:@'"]++(?=:?@)""")
 _PARAMETER = re.compile(
     rf"""(?P<name>
-        (?:[?&]|&amp;|%3f|%26)(?:{_IN_A_QUERY})(?:=|%3d)
+        (?:[?&]|&amp;|%3f|%26)(?:{_IN_A_QUERY})(?:\[\]|%5b%5d)?(?:=|%3d)
         | authorization(?:=|:\ )(?:Basic|Bearer|Token)\ (?=\S)
         | (?:{_ALWAYS})(?:=(?!=)|\)=\(|(?:['"]:\ ?|\ =\ )(?=b?['"]))  # also PostgreSQL's ``Key (token)=(value)``
+        | (?:{_ALWAYS})\\":\ ?\\"(?=[^\\])  # JSON inside a JSON string
         | api-key:\ (?=\S)
         | (?:authorization|api-key)['"],\ (?=b?['"])  # a header as a pair
         | \b(?-i:Bearer)\ (?=[\w.~+/-]{{12}})

@@ -7,6 +7,7 @@ only because bothends has added a handler, such as the warning in which urllib3 
 
 import logging
 import re
+import sys
 from collections.abc import Callable, Iterable
 from typing import Any, Self
 
@@ -65,8 +66,20 @@ def is_silenced(record: logging.LogRecord) -> bool:
 
 
 def _is_of_library(record: logging.LogRecord) -> bool:
-    packages = _INSTALLED.findall(str(record.pathname))
-    return bool(packages) and _own_packages.isdisjoint((packages[-1], record.name.partition(".")[0]))
+    """Returns whether an installed package has written the line on a logger that is not the application's. A library such as
+    tenacity, or a thread pool, may write on the application's behalf."""
+    writer, owner = _package_at(record.pathname), record.name.partition(".")[0]
+    if writer is None or not _own_packages.isdisjoint((writer, owner)):
+        return False
+    if writer in sys.stdlib_module_names:
+        return writer == owner
+    file = getattr(sys.modules.get(owner), "__file__", None)
+    return file is None or _package_at(file) is not None
+
+
+def _package_at(path: object) -> str | None:
+    """Returns the top-level package of an installed module's file, or None for any other file."""
+    return next(reversed(_INSTALLED.findall(str(path))), None)
 
 
 def set_root_level(level: int) -> None:
