@@ -104,6 +104,7 @@ def shop(request, bothends, project, topic_prefix, monkeypatch):
             broker_url = EMBEDDED if broker == "embedded" else request.getfixturevalue(f"{broker}_url")
         made = stack.enter_context(closing(Shop(bothends, database, broker_url, APP.replace("PREFIX", topic_prefix))))
         made.broker_url, made.prefix, made.seen = broker_url, topic_prefix, made.code.seen
+        made.database_url = database
         yield made
 
 
@@ -277,6 +278,33 @@ def test_a_caused_event_with_another_key_is_listed_and_counts_if_it_contains_the
     assert shop.erase("7", "--keep-topic", f"{shop.prefix}invoices")["erased"]
     assert shop.erase("7", "--key", "i-E")["erased"]
     assert [record.key for record in records(shop, "invoices") if record.key] == [b"i-O"]
+
+
+@pytest.mark.slow
+@on("postgresql", "embedded")
+def test_events_whose_cause_has_the_id_of_another_sources_event_are_left_to_the_operator(shop):
+    crm = library.Service(f"{shop.prefix}crm", database=shop.database_url, broker=shop.broker_url)
+    with shop.working():
+        shop.add(shop.code.Moved("7", SECRET), id="1")
+        with shop.transaction() as tx:
+            crm.outbox.add(tx, shop.code.Moved("8", OTHER), id="1")
+        until(lambda: len(shop.seen["webhooks"]) == len(shop.seen["totals"]) == 2)
+    webhooks = records(shop, "webhooks")
+    listed = {event["id"] for event in shop.erase("7", status=3)["caused"]}
+    assert (len(listed), records(shop, "webhooks")) == (2, webhooks)
+    [own] = listed.intersection(dict(one.headers)["ce_id"].decode() for one in webhooks if SECRET in repr(one))
+    assert shop.erase(own)["erased"]
+    assert shop.tables_with(SECRET) == topics_with(shop, SECRET) == set()
+    assert [OTHER in repr(record) for record in records(shop, "webhooks")].count(True) == 2
+
+
+@pytest.mark.slow
+def test_an_event_that_an_earlier_erasure_has_left_is_reported_if_it_contains_the_key(shop):
+    move(shop, ("7", f"{SECRET}, for customer 7"))
+    assert shop.erase("7", "--keep-topic", f"{shop.prefix}webhooks")["erased"]
+    [left] = shop.erase("7", status=3)["caused"]
+    assert shop.erase("7", "--key", left["id"])["erased"]
+    assert shop.tables_with(SECRET) == topics_with(shop, SECRET) == set()
 
 
 @pytest.mark.slow

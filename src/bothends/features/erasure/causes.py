@@ -30,6 +30,7 @@ class CausationGraph:
         self._links: list[int] = []
         self._depths: dict[int, int] = {}
         self._erased_before: set[int] = set()
+        self._ambiguous: set[int] = set()
 
     def link(self, cause: str, id: str) -> None:
         self._links.append(fingerprint(cause) << _BITS | fingerprint(id))
@@ -38,11 +39,17 @@ class CausationGraph:
         """Records the id of a blanked record. It is no longer known which key it had."""
         self._erased_before.add(fingerprint(id))
 
+    def note_ambiguous(self, id: str) -> None:
+        """Records that an event to erase shares its id with another source's event. A link does not name its cause's source, so
+        either one may have caused the events that name this id."""
+        self._ambiguous.add(fingerprint(id))
+
     def follow(self, ids: Iterable[str]) -> None:
-        """Marks the events with these ids as to be erased, and everything that they have caused."""
+        """Marks the events with these ids as to be erased, and everything that they have caused. Skips ambiguous ids."""
         links = self._links = [link for link, _ in groupby(sorted(self._links))]
         for id in ids:
-            self._depths.setdefault(fingerprint(id), 0)
+            if not self.is_ambiguous(id):
+                self._depths.setdefault(fingerprint(id), 0)
         causes = deque(self._depths)
         while causes:
             cause = causes.popleft()
@@ -55,9 +62,12 @@ class CausationGraph:
         """Returns whether ``follow`` has reached this id."""
         return fingerprint(id) in self._depths
 
+    def is_ambiguous(self, id: str) -> bool:
+        return fingerprint(id) in self._ambiguous
+
     def matters(self, cause: int) -> bool:
         """Returns whether the events with this ``fingerprint`` of their cause must be looked at."""
-        return cause in self._depths or cause in self._erased_before
+        return cause in self._depths or cause in self._erased_before or cause in self._ambiguous
 
     def depth(self, id: str) -> int:
         """Returns the number of links between an event and one that has a key to erase."""
@@ -77,6 +87,8 @@ class CausedEventFilter:
         self._graph = graph
         self._texts = texts
         self.with_own_key: dict[Name, CausedEventWithOwnKey] = {}
+        self.doubtful: set[Name] = set()
+        """Those of ``with_own_key`` that have no key, but whose cause may be somebody else's event."""
 
     def collect(self, link: CausalLink) -> bool:
         if link.cause is not None and link.is_keyless and link.topic not in self._target.kept:
@@ -95,18 +107,20 @@ class CausedEventFilter:
     def is_to_erase(self, record: Record, id: str) -> bool:
         """Returns whether a record must be erased because of its cause. ``id`` is empty if a consumer's format gives it a key.
 
-        A caused event with a key is only noted. If an earlier erasure has blanked its cause, it is noted if it contains one of
-        the keys, so that erasing again reports the same.
+        A caused event with a key is only noted, and so is one whose cause is ambiguous. If an earlier erasure has blanked an
+        event's cause, the event is noted if it contains one of the keys, so that erasing again reports the same.
         """
         target, graph = self._target, self._graph
         name, cause = envelope_of(record)
         if cause is None or not graph.matters(fingerprint(cause)) or target.keeps(record) or erased.is_notice(record):
             return False
-        if id and is_keyless(record):
-            if is_caused := graph.is_erased(cause):
-                target.caused.add(id)
-            return is_caused
+        has_no_key = bool(id) and is_keyless(record)
+        if has_no_key and graph.is_erased(cause):
+            target.caused.add(id)
+            return True
         key = record.key if record.key in target.keys else self._texts.in_body(record.value)
-        if key is not None or graph.is_erased(cause):
+        if key is not None or graph.is_erased(cause) or graph.is_ambiguous(cause):
             self.with_own_key[name] = CausedEventWithOwnKey(name[1], record.origin.topic, shown(record.key), shown(key))
+            if has_no_key:
+                self.doubtful.add(name)
         return False

@@ -133,7 +133,13 @@ class KeyErasure:
                 "the text may match by coincidence; review the listed calls, and erase the relevant ones with --key ID",
                 is_lasting=True,
             )
-        if caused := sum(event.contains is not None for event in self._left.caused):
+        if doubtful := self._left.doubtful:
+            yield ErasureProblem(
+                f"not erased: {amount(len(doubtful), 'event')} without a key, whose cause may be somebody else's event",
+                "review the listed events now, since they may not be listed again; erase the relevant ones with --key ID",
+                is_lasting=True,
+            )
+        if caused := sum(event.contains is not None and event.id not in doubtful for event in self._left.caused):
             yield ErasureProblem(
                 f"not erased: {amount(caused, 'caused event')} with another key, and an erased key in the content",
                 "review the listed events; erase their keys too, or exclude their topic with --keep-topic",

@@ -49,7 +49,8 @@ class TaskCallMentioningKey(NamedTuple):
 
 
 class CausedEventWithOwnKey(NamedTuple):
-    """An event that an erased event has caused, and that is not erased because its key may be somebody else's."""
+    """An event that an erased event may have caused, and that is not erased because its key or its cause may be somebody
+    else's."""
 
     id: str
     topic: str
@@ -87,6 +88,6 @@ class ErasureResult:
     task_calls: list[TaskCallMentioningKey]
     """The task calls that contain a key, and were not erased."""
     caused: list[CausedEventWithOwnKey]
-    """The events that the keys' events have caused, and that were not erased because they have a key of their own."""
+    """The events that the keys' events have caused, and that were not erased because they may be somebody else's."""
     out_of_reach: list[UnerasedDataLocation]
     """The places that no erasure reaches, such as backups."""

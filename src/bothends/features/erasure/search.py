@@ -203,6 +203,7 @@ class ErasureKeySearch:
             if id not in self.target.caused and id.encode() not in self._failed_calls
         }
         survey.caused = [event for name, event in self._caused.with_own_key.items() if name not in self._names]
+        survey.doubtful = {id for _, id in self._caused.doubtful.difference(self._names)}
         self._add_records()
         return survey
 
@@ -415,6 +416,7 @@ class ErasureKeySearch:
             self._search_events(database, linking, caused.is_to_erase)
             self._search_received(database, linking, caused.is_to_erase)
             self._scan_celery_causes(database, caused.collect)
+            self._find_ambiguous_ids(database)
         self.graph.follow(id for _, id in self._names)
         wanted = linking._replace(by_cause=caused.may_be_caused)
         for database in self.databases:
@@ -427,6 +429,15 @@ class ErasureKeySearch:
             self._search_received(database, wanted, caused.is_to_erase)
             self._scan_celery_causes(database, caused.note_call)
         self._check_size()
+
+    def _find_ambiguous_ids(self, database: AdminDatabase) -> None:
+        """Finds the ids that another source has used too. An event that has caused others was handled, so it is in an inbox."""
+        consumers = [row.id for row in self.consumers[database].values() if row.topics]
+        for ids in chunks([id for _, id in self._names]):
+            for name in database.ask(key_search.received_names(database.store.admin, consumers, ids)):
+                if name not in self._names:
+                    self.graph.note_ambiguous(name[1])
+            self.advance()
 
     def _scan_celery_causes(self, database: AdminDatabase, visit: Callable[[CausalLink], bool]) -> None:
         def selects(id: str, queue: str, task: str, cause: str | None, _: bool) -> bool:

@@ -236,7 +236,9 @@ class ErasureSearchResult:
     """The matching task calls, by id. They are only reported, since the same text may mean something else in their
     arguments."""
     caused: list[CausedEventWithOwnKey] = field(default_factory=list)
-    """The caused events that have a key. They are only reported too."""
+    """The caused events that may be somebody else's. They are only reported too."""
+    doubtful: set[str] = field(default_factory=set)
+    """The ids of those ``caused`` events that have no key, and are left because their cause may be somebody else's event."""
     to_blank: list[ErasableTopicRecords] = field(default_factory=list)
     to_remember: list[ErasableTopicRecords] = field(default_factory=list)
     """The records that stay at their brokers, and whose ids are not remembered yet."""

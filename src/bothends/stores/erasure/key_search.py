@@ -378,6 +378,13 @@ def result_scan(consumer: int, selects: Callable[[str, bytes], bool]) -> Erasure
     return ErasureTableScan("inbox", "e.id, e.result", has_result, {"consumer": consumer}, "e.consumer = :consumer")
 
 
+def received_names(admin: AdminSteps, consumers: Collection[int], ids: Sequence[str]) -> Steps[list[tuple[str, str]]]:
+    """Returns the source and id of each message in these consumers' inboxes that has one of the ``ids``."""
+    query = "select distinct source, id from {s}.inbox where consumer {any:consumers} and id {text:ids}"
+    result = yield admin.sql(query, consumers=admin.values(consumers), ids=admin.values(ids))
+    return [(source, id) for source, id in result.rows]
+
+
 def waiting_for_debezium(admin: AdminSteps, keys: Collection[bytes]) -> Steps[list[tuple[str, str, str]]]:
     """Returns topic, source and id of events that Debezium has not confirmed, and whose key or id is one of ``keys``. Returns
     none if the outbox does not use Debezium. Raises ConfigError if this role cannot read them."""
