@@ -16,6 +16,7 @@ Exception
 │   ├── NoResult
 │   ├── ReplyTimeout
 │   ├── RequestFailed
+│   ├── ErasureIncomplete
 │   ├── InvalidWebhook
 │   ├── HandlerEndedTransaction
 │   ├── EffectNotAllowed
@@ -33,6 +34,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable
+from typing import Any
 
 __all__ = [
     "AddError",
@@ -41,6 +43,7 @@ __all__ = [
     "ConfigError",
     "DuplicateEventId",
     "EffectNotAllowed",
+    "ErasureIncomplete",
     "EventNotAwaited",
     "HandlerEndedTransaction",
     "InvalidEvent",
@@ -189,6 +192,14 @@ class RequestFailed(BothendsError):
         super().__init__(message)
         self.id = id
         self.reason = reason
+
+
+class ErasureIncomplete(BothendsError):
+    """``erase`` has left data behind, or has erased nothing. ``result`` is its ``ErasureResult``."""
+
+    def __init__(self, message: str, result: Any = None) -> None:
+        super().__init__(message)
+        self.result = result
 
 
 class InvalidWebhook(BothendsError):

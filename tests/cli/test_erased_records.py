@@ -396,9 +396,12 @@ def test_ids_are_forgotten_only_when_the_topic_has_lost_their_records(shop):
 @pytest.mark.slow
 def test_the_function_does_what_the_command_does(shop):
     shop.add(shop.code.Moved("7", SECRET))
-    refused = library.erase(shop.service, 7, uuid.UUID(int=1))
+    with pytest.raises(library.BothendsError, match="nothing was erased") as raised:
+        library.erase(shop.service, 7, uuid.UUID(int=1))
+    assert isinstance(raised.value, library.ErasureIncomplete)
+    refused = raised.value.result
     assert (refused.erased, [message.state for message in refused.unhandled]) == (False, ["unpublished"])
-    assert "nothing was erased" in refused.problems[0].what
+    assert library.erase(shop.service, "7", dry_run=True).problems == refused.problems
     assert not library.erase([shop.service], "7", unhandled=True, dry_run=True).erased
     assert shop.tables_with(SECRET) == {"outbox"}
     done = library.erase(shop.service, b"7", "nobody", unhandled=True, by="dpo")

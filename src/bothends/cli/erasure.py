@@ -150,7 +150,8 @@ def _show_result(target: KeysToErase, erasure: KeyErasure, result: ErasureResult
         _show_places(result.out_of_reach)
     _show_left("task calls that were not erased:", result.task_calls)
     _show_left(
-        "caused events that may be somebody else's, and were not erased:", sorted(result.caused, key=lambda one: not one.contains)
+        "caused events that may be somebody else's, and were not erased:",
+        sorted(result.caused, key=lambda one: not one.contains),
     )
 
 

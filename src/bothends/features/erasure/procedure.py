@@ -7,7 +7,7 @@ from uuid import UUID
 from bothends.admin.console import COMMAND_LIMIT_S, AdminSession, actor
 from bothends.core.display import amount, shown
 from bothends.engine.repairs.audit import AuditActor
-from bothends.errors import ConfigError
+from bothends.errors import ConfigError, ErasureIncomplete
 from bothends.features.erasure import removal
 from bothends.features.erasure.out_of_reach import out_of_reach
 from bothends.features.erasure.result import ErasedRowCount, ErasureProblem, ErasureResult, UnhandledMessageToErase
@@ -36,9 +36,9 @@ def erase(
     ``shared``, records are blanked even in a broker that another application reads. ``newest`` limits the search to that many
     records of each partition. ``dry_run`` only searches. ``by`` and ``reason`` go into the audit log.
 
-    Check ``erased`` in the result: an erasure that is not complete raises no error, and its ``problems`` say what to do.
     The call blocks while it reads whole tables and topics, and uses connections of its own, so make it outside a transaction.
 
+    Raises ErasureIncomplete if the erasure is not complete; a dry run returns its ``problems`` instead.
     Raises ConfigError for invalid arguments, and another BothendsError if a database cannot be used or a resend is running.
     """
     listed = [services] if isinstance(services, Service) else list(dict.fromkeys(services))
@@ -51,7 +51,10 @@ def erase(
         erasure = KeyErasure(ErasureKeySearch(console, target, newest, shared=shared), unhandled=unhandled, dry_run=dry_run)
         if erasure.has_work:
             erasure.carry_out(actor(by, reason))
-        return erasure.result()
+        result = erasure.result()
+    if result.problems and not dry_run:
+        raise ErasureIncomplete(". ".join(f"{problem.what}; {problem.fix}" for problem in result.problems), result)
+    return result
 
 
 def _encoded(key: object) -> bytes:
