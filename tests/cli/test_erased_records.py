@@ -175,7 +175,7 @@ def test_an_erased_customer_is_in_no_table_also_after_a_replay_and_a_new_consume
 
 
 @pytest.mark.slow
-@on("kafka", "redis")
+@on("kafka", "amqp", "redis")
 def test_records_that_stay_at_the_broker_are_never_handled_again(shop):
     move(shop, ("7", SECRET), ("8", OTHER))
     assert shop.erase("7")["erased"]
