@@ -13,11 +13,11 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def shop(bothends, url, monkeypatch):  # noqa: F811
+def shop(bothends, url):  # noqa: F811
     limited = erasing.APP.replace("import Permanent", "import Limit, Permanent")
     limited = limited.replace('consumer("addresses"', 'consumer("addresses", limit=Limit("each", rate="1/h", by="text")')
-    monkeypatch.setattr(erasing, "APP", limited.replace('consumer("greeter"', 'consumer("greeter", retry=Retry(by="text")'))
-    with closing(Shop(bothends, url)) as found:
+    limited = limited.replace('consumer("greeter"', 'consumer("greeter", retry=Retry(by="text")')
+    with closing(Shop(bothends, url, app=limited)) as found:
         yield found
 
 
@@ -37,14 +37,14 @@ def test_a_backlog_is_dropped_beside_a_running_worker(shop, bothends):
     assert "2 messages would be dropped" in bothends(*drop, "acme", "--dry-run")
     assert "still in the broker" in bothends.out
     bothends(*drop, "acme", status=2)
-    assert (shop.count("parked"), shop.shelf.audits()) == (4, [])
+    assert (shop.count("parked"), [verb for _, verb, _, _ in shop.shelf.audits()]) == (4, ["consumers reset"])
     with shop.working():
         report = bothends.json(*drop, "acme", "--yes", "--by", "anna", "--reason", "a mistake")
         bothends("limits", "set", "each", "--rate", "100/s", "--yes")
         until(lambda: shop.count("parked") == 0)
     assert (report["dropped"], report["left"], report["matched"]) == (2, {}, {"each": 2})
     assert sorted(shop.code.handled) == ["acme", "other", "other", "other"]
-    assert shop.shelf.audits()[0] == ("anna", "consumers drop", "value acme of shop.addresses", "a mistake")
+    assert shop.shelf.audits()[1] == ("anna", "consumers drop", "value acme of shop.addresses", "a mistake")
 
 
 def test_erasing_leaves_no_value_in_a_wait_queue_a_circuit_or_the_audit(shop, bothends):

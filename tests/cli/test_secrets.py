@@ -62,7 +62,7 @@ BROKERS = {
     "postgresql": f"postgresql://user:{MARKER}@ADDRESS/events?sslpassword={MARKER}&options=-c%20app.key%3D{MARKER}",
     "sqs": f"sqs://key:{MARKER}@ADDRESS?region=us-east-1&account=000000000000&tls=false",
     "pubsub": "pubsub://ADDRESS/bothends?emulator=true",
-    "servicebus": f"servicebus://policy:{MARKER}@ADDRESS?tls=false",
+    "servicebus": f"servicebus://user:{MARKER}@ADDRESS?tls=false",
     "mqtt": f"mqtt://{MARKER}@ADDRESS",
 }
 """A URL with each kind of secret that the broker takes. Pub/Sub takes none."""
@@ -170,12 +170,13 @@ def alerts(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
         yield posted
 
 
-def with_password(url: str) -> str:
-    """The test servers of PostgreSQL accept any password."""
-    parts = urlsplit(url)
-    return parts._replace(
-        netloc=f"{parts.username}:{MARKER}@{parts.hostname}:{parts.port}", query=f"sslpassword={MARKER}"
-    ).geturl()
+def at_server(template: str, server_url: str) -> str:
+    """Returns one of ``BROKERS`` for a test server. Most of these accept any password."""
+    server = urlsplit(server_url)
+    url = template.replace("ADDRESS", server.netloc.rpartition("@")[2]).replace("/events?", f"{server.path}?")
+    if server.scheme in ("amqp", "servicebus"):
+        return url.replace(f"user:{MARKER}", f"{server.username}:{server.password}")
+    return url.replace("user:", f"{server.username or 'default'}:")
 
 
 def search_all_output(bothends: Cli, capsys: pytest.CaptureFixture[str], name: str, alerts: list[str], awaited: str) -> dict:
@@ -193,11 +194,16 @@ def search_all_output(bothends: Cli, capsys: pytest.CaptureFixture[str], name: s
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("database", ["sqlite", "postgresql"])
-def test_a_failing_handler_shows_no_secret(database, pg_database, bothends, capsys, monkeypatch, name, alerts):
-    url = "sqlite:///shop.db" if database == "sqlite" else with_password(pg_database)
-    monkeypatch.setenv("BOTHENDS_DATABASE_URL", url)
-    monkeypatch.setenv("BOTHENDS_BROKER_URL", "embedded:///events.db" if database == "sqlite" else url)
+@pytest.mark.parametrize("broker", ["embedded", *(pytest.param(name, marks=pytest.mark.needs(name)) for name in BROKERS)])
+def test_a_failing_handler_shows_no_secret(broker, request, pg_database, bothends, capsys, monkeypatch, name, alerts):
+    database = "sqlite" if broker == "embedded" else "postgresql"
+    if broker == "embedded":
+        urls = "sqlite:///shop.db", "embedded:///events.db"
+    else:
+        server = pg_database if broker == "postgresql" else request.getfixturevalue(f"{broker}_url")
+        urls = at_server(BROKERS["postgresql"], pg_database), at_server(BROKERS[broker], server)
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", urls[0])
+    monkeypatch.setenv("BOTHENDS_BROKER_URL", urls[1])
     bothends("schema", "apply")
     bothends("topics", "create")
     declared = runpy.run_path("secretive.py")
@@ -224,6 +230,21 @@ def test_an_unreachable_broker_shows_no_secret(broker, nobody, bothends, capsys,
 
     for place in ("config", "/settings", "doctor"):
         assert nobody in output[place]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "broker", [pytest.param(name, marks=pytest.mark.needs(name)) for name in ("amqp", "redis", "postgresql")]
+)
+def test_a_refused_login_shows_no_secret(broker, request, bothends, capsys, monkeypatch, name, alerts):
+    address = urlsplit(request.getfixturevalue(f"{broker}_url")).netloc.rpartition("@")[2]
+    monkeypatch.setenv("BOTHENDS_DATABASE_URL", "sqlite:///shop.db")
+    monkeypatch.setenv("BOTHENDS_BROKER_URL", BROKERS[broker].replace("ADDRESS", address))
+    bothends("schema", "apply")
+
+    output = search_all_output(bothends, capsys, name, alerts, address)
+
+    assert output["topics create"].startswith("error: ")
 
 
 @pytest.mark.slow

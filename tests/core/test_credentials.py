@@ -19,6 +19,7 @@ from bothends.core.redaction import Redactor
         "kafka://broker:9092?ssl.key.pem=SECRET&acks=all",
         '{"body": "{\\"token\\": \\"SECRET\\", \\"n\\": 1}"}',
         "/geocode?api_key[]=SECRET",
+        "cannot use 'postgresql://db/shop?sslmode=require&options=SECRET' (amqp://mq?ssl_options=SECRET).",
         "host=db password=SECRET dbname=shop",
         "Login(user='anna', password=SECRET, remember=True)",
         "Illegal header value b'Bearer SECRET'",
@@ -37,6 +38,7 @@ def test_a_credential_is_masked_and_nothing_else(text, secret):
 @pytest.mark.parametrize(
     ("text", "masked"),
     [
+        ("amqp://mq?ssl_options={'password':'a'}&heartbeat=5", "amqp://mq?ssl_options=***'}&heartbeat=5"),
         ("amqp://shop:p@ss/w#rd@mq failed", "amqp://shop:***@mq failed"),
         ("[parameters: {'name': 'anna', 'password': 'two words'}]", "[parameters: {'name': 'anna', 'password': ***}]"),
         ('{"access_token": "a\\"b", "n": 1}', '{"access_token": ***, "n": 1}'),
@@ -58,6 +60,7 @@ def test_a_quoted_or_odd_credential_is_masked_whole(text, masked):
         "password_from=shop.secrets:token has not returned",
         "https://example.org:8443/users/anna@example.org?page=2&zip_code=9000",
         "KeyError: 'token'",
+        "'mqtt://broker?lease_s=5&colour=***': unknown option 'colour'",
         "('http://example.org:80','anna@example.org')",
         "if token==expected:",
         "max_tokens=100",

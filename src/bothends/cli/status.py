@@ -159,8 +159,10 @@ def _print_details(consumer: ConsumerStatus) -> None:
             f"job {consumer['consumer']} ({job['schedule']}): last success {_run_time(job, job['last_success'] or 'none')}, "
             f"next {job['next']}{unfinished}"
         )
-    for what in [problem.what for problem in failing(consumer)] + [trouble["what"] for trouble in consumer["troubles"]]:
-        say(f"{consumer['consumer']}: {what}")
+    for problem in failing(consumer):
+        say(f"{consumer['consumer']}: {problem.what}; the error is {consumer['failing'][0]['error'][:200]}")
+    for trouble in consumer["troubles"]:
+        say(f"{consumer['consumer']}: {trouble['what']}")
     if consumer["waiting"]:
         say(
             f"{consumer['consumer']}: {amount(consumer['waiting'], 'message is', 'messages are')} waiting in the database "

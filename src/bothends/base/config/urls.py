@@ -8,8 +8,8 @@ import re
 from typing import NamedTuple
 from urllib.parse import parse_qsl, unquote, urlencode, urlsplit
 
-from bothends.base.config.harmless_options import is_harmless
 from bothends.core.credentials import MASK
+from bothends.core.harmless_options import is_harmless
 from bothends.errors import ConfigError
 
 _SCHEME = re.compile(r"([a-z][a-z0-9]*)(?:\+[a-z0-9_]+)?://", re.IGNORECASE)

@@ -51,6 +51,10 @@ class Depot:
         """Returns what ``taking_over.py`` has printed."""
         return self._python(ROOT, "taking_over", *["restored"] * restored)
 
+    def erase(self):
+        """Returns what ``erasing.py`` has printed."""
+        return self._python(ROOT, "erasing")
+
     def _variables(self):
         if self.kind.django:
             own = {"DJANGO_SETTINGS_MODULE": f"{_PACKAGE}.settings", "BOTHENDS_APP": "bothends.django.app"}

@@ -17,3 +17,11 @@ def test_today_takes_over(release, name, request, tmp_path):
     depot = Depot(release, kind, tmp_path, request.getfixturevalue("pg_database") if kind.on_postgresql else SQLITE)
     load_depot(depot, name)
     assert depot.take_over(restored=True) == "taken over\n"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", WITH_DEPOT, ids=str)
+def test_today_blanks_the_records_of_an_erased_key(release, pg_database, tmp_path):
+    depot = Depot(release, KINDS["postgresql-broker"], tmp_path, pg_database)
+    load_depot(depot, "postgresql-broker")
+    assert depot.erase() == "erased\n"
