@@ -95,7 +95,7 @@ def _count_return(database: CeleryDatabase, key: StandaloneInboxKey) -> Steps[bo
 def _send_copy(task: Any) -> bool:
     """Sends the running task's message again, as a retry would, but with the same retry count and as the same call. Returns
     whether that worked."""
-    copy = task.signature_from_request(**{name: task.request.get(name) for name in REPR_HEADERS.values()})
+    copy = task.signature_from_request().set(**{name: task.request.get(name) for name in REPR_HEADERS.values()})
     try:
         with task.app.connection_for_write(transport_options={"confirm_publish": True}) as connection:
             # The task's own ``apply_async`` may take a lock, and drop the copy as a duplicate.
