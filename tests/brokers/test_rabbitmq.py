@@ -485,7 +485,7 @@ def test_an_exchange_that_another_program_makes_anew_leads_to_the_streams_again(
 @pytest.mark.parametrize(
     ("url", "why"),
     [
-        ("amqp://shop:hunter2@h:x", "write it like"),
+        ("amqp://shop:hunter2@h:x", "each port as a number"),
         ("amqp://shop:hunter2@h/?colour=red", "colour"),
         ("amqp://shop:hunter2@h/?retention_days=-1", "retention_days"),
         ("amqp://shop:hunter2@h/?segment_mb=0", "segment_mb"),

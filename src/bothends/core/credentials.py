@@ -17,11 +17,12 @@ _UNQUOTED = r"""[^\s&'"]*[^\s&'",;:.)\]}>\\]"""
 
 _PASSWORD = re.compile(r"""(://[^\s/?#:'"]*+:)(?!\d*+[/?#'])[^\s"]{1,4096}@""")
 _TOKEN_AS_USER = re.compile(r"""(https?://)[^\s/?#:@'"]++(?=:?@)""")
-_SERVER_QUERY = re.compile(r"""(?<!http)(?<!https)(://[^\s?'"]{0,1024}+)(\?(?:[^\s'"]|'(?=[\w%:,}]))*+)""")
+_SERVER_QUERY = re.compile(r"""(://(?<!http://)(?<!https://)[^\s?'"]{0,1024}+)(\?(?:[^\s'"]|'(?=[\w%:,}]))*+)""")
 """Finds the query of a URL that is not of the web, such as that of a database or a broker."""
 _OPTION = re.compile(r"([?&]([\w.-]++)=)((?:[^&]*[^&',;:.)\]}>])?)")
 _PARAMETER = re.compile(
-    rf"""(?P<name>
+    rf"""(?=[?&%abcpst])  # the first characters of what follows, which makes the search quicker
+    (?P<name>
         (?:[?&]|&amp;|%3f|%26)(?:{_IN_A_QUERY})(?:\[\]|%5b%5d)?(?:=|%3d)
         | authorization(?:=|:\ )(?:Basic|Bearer|Token)\ (?=\S)
         | (?:{_ALWAYS})(?:=(?!=)|\)=\(|(?:['"]:\ ?|\ =\ )(?=b?['"]))  # also PostgreSQL's ``Key (token)=(value)``

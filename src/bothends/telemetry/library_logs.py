@@ -9,6 +9,7 @@ import logging
 import re
 import sys
 from collections.abc import Callable, Iterable
+from functools import lru_cache
 from typing import Any, Self
 
 _INSTALLED = re.compile(r"/(?:site-packages|dist-packages|lib/python3\.\d+t?(?!/(?:site|dist)-packages))/([^/.]+)")
@@ -77,7 +78,8 @@ def _is_of_library(record: logging.LogRecord) -> bool:
     return file is None or _package_at(file) is not None
 
 
-def _package_at(path: object) -> str | None:
+@lru_cache(maxsize=1024)
+def _package_at(path: str | None) -> str | None:
     """Returns the top-level package of an installed module's file, or None for any other file."""
     return next(reversed(_INSTALLED.findall(str(path))), None)
 
