@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 from traceback import format_exception
-from typing import Annotated, NewType, TypedDict
+from typing import Annotated, NamedTuple, NewType, TypedDict
 
 import msgspec
 import pytest
@@ -89,3 +89,18 @@ def test_the_error_for_a_stored_list_of_models_does_not_quote_the_input():
     with pytest.raises(Undecodable) as raised:
         decode_stored(stored, list[Receipt])
     assert "s3cret" not in "".join(format_exception(raised.value))
+
+
+def test_a_secret_in_a_named_tuple_hides_the_enclosing_field():
+    class Login(NamedTuple):
+        user: str
+        password: SecretStr
+
+    class Point(NamedTuple):
+        x: int
+
+    class Connected(BaseModel):
+        login: Login
+        place: Point
+
+    assert hidden_field_names([Connected]) == {"login"}

@@ -47,7 +47,8 @@ def _aliases(alias: Any) -> list[str]:
 
 
 def _classes_in(annotation: Any, seen: set[object]) -> Iterator[type]:
-    """Yields the classes that an annotation names. A ``RootModel`` has no field in JSON, so it counts as its content."""
+    """Yields the classes that an annotation names. A ``RootModel`` or a named tuple has no field names in JSON, so it counts
+    as its content."""
     if not isinstance(annotation, type):
         parts = [get_origin(annotation), *get_args(annotation), getattr(annotation, "__supertype__", None)]
         if isinstance(annotation, TypeAliasType) and annotation not in seen:  # it may refer to itself
@@ -55,6 +56,9 @@ def _classes_in(annotation: Any, seen: set[object]) -> Iterator[type]:
             parts.append(call_evaluate_function(annotation.evaluate_value, Format.FORWARDREF))
     elif getattr(annotation, "__pydantic_root_model__", False):
         parts = [] if annotation in seen else [annotation.model_fields["root"].annotation]  # type: ignore[attr-defined]
+        seen.add(annotation)
+    elif issubclass(annotation, tuple) and hasattr(annotation, "_fields"):
+        parts = [] if annotation in seen else list(get_type_hints(annotation, format=Format.FORWARDREF).values())
         seen.add(annotation)
     else:
         parts = []
