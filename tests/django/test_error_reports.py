@@ -110,3 +110,12 @@ report(view, card="s3" + "cret-card")
     report = report_of(on_sqlite, code)
     assert "_fingerprint" in report
     assert_hidden(report)
+
+
+def test_a_token_in_place_of_the_user_name_is_hidden_without_its_url(monkeypatch):
+    from bothends.django import error_reports
+
+    monkeypatch.setattr(error_reports, "_secret_values", lambda: [("broker_url", "mqtt://device-token@127.0.0.1")])
+    secrets = error_reports._Secrets()
+
+    assert [secrets.variable(value) for value in ("device-token", "127.0.0.1")] == ["*" * 20, "127.0.0.1"]

@@ -1,4 +1,4 @@
-"""Keeps the secret settings of bothends out of Django's error reports: the mails to ``ADMINS``, and the debug page.
+"""Hides secret bothends settings in Django's error emails and on its debug page.
 
 Django hides a setting only by its name, so it would show the password in a URL. The filter here extends the project's own
 ``DEFAULT_EXCEPTION_REPORTER_FILTER``, and finds secrets by their values, under whichever name they appear.
@@ -135,7 +135,7 @@ def _secret_parts(name: str, value: str, shown: str) -> Iterator[str]:
         return
     user, _, path, query = parts_of(value)
     options = [option.partition("=")[2] for option in query.split("&")] + [option for _, option in parse_qsl(query)]
-    parts = [user.partition(":")[2], path, *options]
+    parts = [*user.split(":", 1), path, *options]
     yield from (form for part in parts if part not in unquote(shown) and part not in shown for form in (part, unquote(part)))
     if ":" in user:
         yield b64encode(unquote(user).encode(errors="replace")).decode()  # HTTP's basic authentication
